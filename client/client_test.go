@@ -312,6 +312,30 @@ func TestPages(t *testing.T) {
 	}
 }
 
+func TestAllReadsEveryPage(t *testing.T) {
+	pages := map[string]*berthv1.ListJobsResponse{
+		"":  {Jobs: []*berthv1.JobSummary{{Name: "a"}}, NextPageToken: "1"},
+		"1": {NextPageToken: "2"},
+		"2": {Jobs: []*berthv1.JobSummary{{Name: "b"}}},
+	}
+	gone := errors.New("gone")
+	list := func(_ context.Context, q *berthv1.ListJobsRequest, _ ...grpc.CallOption) (*berthv1.ListJobsResponse, error) {
+		if page := pages[q.GetPageToken()]; page != nil && q.GetPrefix() == "p" {
+			return page, nil
+		}
+		return nil, gone
+	}
+	q := &berthv1.ListJobsRequest{Prefix: "p"}
+	jobs, err := All(t.Context(), list, q, (*berthv1.ListJobsResponse).GetJobs)
+	if err != nil || len(jobs) != 2 || jobs[1].GetName() != "b" || q.GetPageToken() != "" {
+		t.Errorf("got %v, %v, and the request is now %v", jobs, err, q)
+	}
+	delete(pages, "2")
+	if jobs, err := All(t.Context(), list, q, (*berthv1.ListJobsResponse).GetJobs); !errors.Is(err, gone) || jobs != nil {
+		t.Errorf("after a failed page: got %v, %v", jobs, err)
+	}
+}
+
 // Watch must not wait for its old index after an older state has been restored.
 func TestWatchRestartsAfterRestore(t *testing.T) {
 	answers := []uint64{5, 3, 4}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"iter"
 	"strconv"
 	"time"
 
@@ -90,28 +89,4 @@ func (c *Client) WaitEvaluation(ctx context.Context, id string) (*berthv1.Evalua
 			WithRemedy("this is a bug in Berth; report it with the stack trace from the leader's log")
 	}
 	return eval, err
-}
-
-// Pages iterates over a paginated list. page fetches the page for a token (empty for the first)
-// and returns its items and the next token.
-func Pages[T any](page func(token string) (items []T, next string, err error)) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		for token := ""; ; {
-			items, next, err := page(token)
-			if err != nil {
-				var none T
-				yield(none, err)
-				return
-			}
-			for _, item := range items {
-				if !yield(item, nil) {
-					return
-				}
-			}
-			if next == "" {
-				return
-			}
-			token = next
-		}
-	}
 }

@@ -14,7 +14,6 @@ import (
 var Version = "0.0.0-dev"
 
 func versionCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var server bool
 	cmd := a.Leaf("version", "Show the version of this program or of a server", "",
 		func(ctx context.Context, _ []string) error {
@@ -28,11 +27,10 @@ func versionCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			return a.Show(&o, v, func() error { printVersion(a, v); return nil })
+			return a.Show(v, func() error { printVersion(a, v); return nil })
 		})
 	cmd.Flags().BoolVar(&server, "server", false, "show the server's version")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printVersion(a *cli.App, v *berthv1.Version) {

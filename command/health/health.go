@@ -22,7 +22,6 @@ const exitWarning, exitCritical, exitUnknown = 1, 2, 3
 
 // Command returns `berth health`.
 func Command(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("health", "List the current problems, worst first",
 		"Lists each problem with its cause and the next step. It covers all that you may read, unless you pass -namespace. "+
 			"The problems of servers, nodes and other parts of the cluster need read access to every namespace.\n\n"+
@@ -30,7 +29,7 @@ func Command(a *cli.App) *cobra.Command {
 		func(ctx context.Context, _ []string) error {
 			resp, err := listProblems(ctx, a)
 			if err == nil {
-				err = a.Show(&o, resp, func() error { printProblems(a, resp); return nil })
+				err = a.Show(resp, func() error { printProblems(a, resp); return nil })
 			}
 			switch {
 			case err != nil:
@@ -42,8 +41,7 @@ func Command(a *cli.App) *cobra.Command {
 			}
 			return nil
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // listProblems asks the leader, or the contacted server if there is none.

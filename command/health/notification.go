@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/health/healthkind"
@@ -15,11 +16,7 @@ import (
 
 // NotificationCommands returns `berth notification`.
 func NotificationCommands(a *cli.App) *cobra.Command {
-	test := a.Leaf("test NAME", "Send a test message to a notification's destination", "Prints the error if the delivery fails.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	test := a.Remote("test NAME", "Send a test message to a notification's destination", "Prints the error if the delivery fails.", func(ctx context.Context, c *client.Client, args []string) error {
 		if _, err := c.Health.TestNotification(ctx, &berthv1.TestNotificationRequest{Name: args[0]}); err != nil {
 			return err
 		}

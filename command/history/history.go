@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -24,17 +25,12 @@ const (
 
 // Command returns `berth history`.
 func Command(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var limit uint
 	q := &berthv1.ListHistoryRequest{}
-	cmd := a.Leaf("history [KIND/NAME]", "Show who did what, and what Berth did",
+	cmd := a.Remote("history [KIND/NAME]", "Show who did what, and what Berth did",
 		"Lists the latest events, oldest first, in local time. It covers all that you may read, unless you pass -namespace. "+
 			"The argument selects an object, such as job/web, vm/db, volume/pgdata or node/h1. KIND/ selects a kind, and NAME the objects of any kind with that name.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if q.Namespace = namespace(a); len(args) > 0 {
 				var found bool
 				if q.Kind, q.Name, found = strings.Cut(args[0], "/"); !found {
@@ -52,9 +48,8 @@ func Command(a *cli.App) *cobra.Command {
 				return err
 			}
 			defer noteExtent(a, extent, q.GetSince(), more)
-			return cli.ShowList(a, &o, events, func() error { printEvents(a, events); return nil })
+			return cli.ShowList(a, events, func() error { printEvents(a, events); return nil })
 		})
-	o.Register(cmd)
 	registerPeriod(cmd, &q.Since, &q.Until)
 	f := cmd.Flags()
 	f.UintVar(&limit, "limit", defaultLimit, "list at most this `number` of events; 0 lists all")
@@ -63,7 +58,7 @@ func Command(a *cli.App) *cobra.Command {
 	f.StringVar(&q.Search, "search", "", "list only events that contain this `text`")
 	f.BoolVar(&q.Warnings, "warnings", false, "list only failures and outages")
 	cmd.AddCommand(jobsCommand(a), resultCommand(a))
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // namespace returns the namespace of the flag, or "*". One in the environment or the login must not hide the rest.

@@ -18,32 +18,26 @@ import (
 )
 
 func jobsCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var limit uint
 	q := &berthv1.ListFinishedJobsRequest{}
-	cmd := a.Leaf("jobs [NAME]", "List finished and stopped jobs",
+	cmd := a.Remote("jobs [NAME]", "List finished and stopped jobs",
 		"Lists each run of a job, oldest first, even after the job was purged or garbage-collected. NAME also selects the runs of a scheduled or parameterized job.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			q.Namespace, q.Name = namespace(a), strings.Join(args, "")
 			jobs, more, extent, err := listJobs(ctx, c, q, limit)
 			if err != nil {
 				return err
 			}
 			defer noteExtent(a, extent, q.GetSince(), more)
-			return cli.ShowList(a, &o, jobs, func() error { return printJobs(a, jobs) })
+			return cli.ShowList(a, jobs, func() error { return printJobs(a, jobs) })
 		})
-	o.Register(cmd)
 	registerPeriod(cmd, &q.Since, &q.Until)
 	f := cmd.Flags()
 	f.UintVar(&limit, "limit", defaultLimit, "list at most this `number` of jobs; 0 lists all")
 	f.StringVar(&q.User, "user", "", "list only the jobs of the user or token with this `name`")
 	f.StringVar(&q.Result, "result", "", "list only this `result`: succeeded, failed or stopped")
 	f.StringVar(&q.Search, "search", "", "list only jobs whose name, reason or last node contains this `text`")
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func listJobs(ctx context.Context, c *client.Client, q *berthv1.ListFinishedJobsRequest, limit uint) (jobs []*berthv1.FinishedJob, more bool, extent *berthv1.HistoryExtent, err error) {
@@ -83,20 +77,15 @@ func runTime(f *berthv1.FinishedJob) string {
 var finishedID = regexp.MustCompile(`^\d+-\d+$`)
 
 func resultCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var spec bool
-	cmd := a.Leaf("result JOB|ID", "Show the result, last output or spec of a finished job",
+	cmd := a.Remote("result JOB|ID", "Show the result, last output or spec of a finished job",
 		"Shows the run with an ID from berth history jobs, or the latest run of a job in the current namespace.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			f, err := findJob(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, f, func() error {
+			return a.Show(f, func() error {
 				if spec {
 					return printSpec(a, f)
 				}
@@ -104,9 +93,8 @@ func resultCommand(a *cli.App) *cobra.Command {
 				return nil
 			})
 		})
-	o.Register(cmd)
 	cmd.Flags().BoolVar(&spec, "spec", false, "print the job's spec as HCL, which berth run accepts")
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func findJob(ctx context.Context, c *client.Client, nameOrID string) (*berthv1.FinishedJob, error) {

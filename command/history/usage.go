@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -24,22 +25,17 @@ const maxRows = 100_000
 
 // UsageCommand returns `berth usage`.
 func UsageCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var asCSV bool
 	q := &berthv1.GetUsageReportRequest{}
-	cmd := a.Leaf("usage", "Show allocated and used resources and their cost, by project, user or job",
+	cmd := a.Remote("usage", "Show allocated and used resources and their cost, by project, user or job",
 		"Reports on the last 30 days by default. It covers all that you may read, unless you pass -namespace. "+
 			"Hours are allocated resources multiplied by the time for which they were held. USED and IDLE compare them with measurements. "+
 			"Costs appear if the cluster has the resource prices.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			if q.Namespace = namespace(a); q.GetIdleGpus() {
 				q.By = cmp.Or(q.GetBy(), "job")
 			}
-			if q.By = cmp.Or(q.GetBy(), "project"); asCSV || o.Structured() {
+			if q.By = cmp.Or(q.GetBy(), "project"); asCSV || a.Structured() {
 				q.Limit = maxRows
 			}
 			report, err := c.History.GetUsageReport(ctx, q)
@@ -53,9 +49,8 @@ func UsageCommand(a *cli.App) *cobra.Command {
 			if asCSV {
 				return writeCSV(a.Out, report)
 			}
-			return a.Show(&o, report, func() error { return printUsage(a, q, report) })
+			return a.Show(report, func() error { return printUsage(a, q, report) })
 		})
-	o.Register(cmd)
 	registerPeriod(cmd, &q.Since, &q.Until)
 	f := cmd.Flags()
 	f.Func("month", "report on a calendar `month` in local time, such as 2026-11", func(text string) error {
@@ -70,6 +65,7 @@ func UsageCommand(a *cli.App) *cobra.Command {
 	f.StringVar(&q.User, "user", "", "report only on the user or token with this `name`")
 	f.BoolVar(&q.IdleGpus, "idle-gpus", false, "list the jobs whose GPUs were idle, the most idle GPU-hours first")
 	f.BoolVar(&asCSV, "csv", false, "print all figures as CSV")
+	a.WithOutput(cmd)
 	for _, pair := range [][]string{{"month", "since"}, {"month", "until"}, {"csv", "json"}, {"csv", "template"}} {
 		cmd.MarkFlagsMutuallyExclusive(pair...)
 	}

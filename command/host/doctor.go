@@ -10,12 +10,10 @@ import (
 	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/command/fleet/doctor"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/ui"
 )
 
 func doctorCommand(a *cli.App) *cobra.Command {
 	var (
-		o     cli.Output
 		files []string
 		role  string
 		cmd   *cobra.Command
@@ -36,7 +34,7 @@ func doctorCommand(a *cli.App) *cobra.Command {
 			}
 			cfg.Server.Enabled, cfg.Agent.Enabled = role != "agent", role != "server"
 			results := doctor.Run(ctx, cfg)
-			if err := printChecks(a, &o, results); err != nil {
+			if err := printChecks(a, results); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(results, func(r doctor.Result) bool { return r.Status == doctor.Fail }) {
@@ -46,17 +44,16 @@ func doctorCommand(a *cli.App) *cobra.Command {
 		})
 	cmd.Flags().StringArrayVar(&files, "config", nil, "configuration `file` or directory; repeatable (default "+config.DefaultDir+")")
 	cmd.Flags().StringVar(&role, "role", "", "check only one `role`: server or agent (default: both)")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func printChecks(a *cli.App, o *cli.Output, results []doctor.Result) error {
-	if o.Structured() {
+func printChecks(a *cli.App, results []doctor.Result) error {
+	if a.Structured() {
 		raw, err := json.Marshal(results)
 		if err != nil {
 			return err
 		}
-		return ui.PrintJSON(a.Out, raw, o.Template)
+		return a.PrintJSON(raw)
 	}
 	for _, r := range results { // not a table, which would truncate the fixes
 		a.Printf("%-4s  %-11s  %s\n", r.Status, r.Check, r.Detail)

@@ -14,7 +14,6 @@ import (
 )
 
 func nodeInventory(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var root string
 	var files []string
 	var all bool
@@ -33,11 +32,10 @@ func nodeInventory(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, hw, func() error { return node.PrintInventory(a, hw, all) })
+			return a.Show(hw, func() error { return node.PrintInventory(a, hw, all) })
 		})
 	cmd.Flags().StringVar(&root, "root", "/", "read the hardware from copies of /sys and /proc in this `directory`")
 	cmd.Flags().StringArrayVar(&files, "config", nil, "agent configuration `file` or directory (default "+config.DefaultDir+" without -root)")
 	cmd.Flags().BoolVar(&all, "all", false, "also list bridges and chipset functions")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

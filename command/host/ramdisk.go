@@ -15,20 +15,19 @@ import (
 )
 
 func machineRamdisk(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var options agent.RamdiskOptions
 	build := a.Leaf("build", "Build the kernel, ramdisk and boot loaders for one architecture",
 		"Run this command on each conductor (an agent that manages machines), and again after upgrading Berth. It downloads Debian's kernel and firmware with apt, without installing them. "+
 			"With -root, it uses the files of an installed operating system instead. The ramdisk's init is a static berthd binary.",
 		func(ctx context.Context, _ []string) error {
-			if options.Root == "" && !o.Structured() {
+			if options.Root == "" && !a.Structured() {
 				a.Note("Downloading the kernel and boot loaders.")
 			}
 			result, err := agent.BuildRamdisk(ctx, options)
 			if err != nil {
 				return err
 			}
-			return showRamdisk(a, &o, result)
+			return showRamdisk(a, result)
 		})
 	build.Example = "  berth machine ramdisk build\n  berth machine ramdisk build -root / -modules usb_storage\n" +
 		"  berth machine ramdisk build -arch arm64 -binary ./arm64/berthd"
@@ -39,17 +38,17 @@ func machineRamdisk(a *cli.App) *cobra.Command {
 	f.StringVar(&options.Kernel, "kernel", "", "kernel `version`, if -root has several")
 	f.StringSliceVar(&options.Modules, "modules", nil, "additional kernel `modules`, separated by commas")
 	f.StringVar(&options.Binary, "binary", "", "`file` with a static berthd binary for the architecture (default: the installed one)")
-	o.Register(build)
+	a.WithOutput(build)
 	return a.Group("ramdisk", "", "", build)
 }
 
-func showRamdisk(a *cli.App, o *cli.Output, r *agent.RamdiskResult) error {
-	if o.Structured() {
+func showRamdisk(a *cli.App, r *agent.RamdiskResult) error {
+	if a.Structured() {
 		raw, err := json.Marshal(r)
 		if err != nil {
 			return err
 		}
-		return ui.PrintJSON(a.Out, raw, o.Template)
+		return a.PrintJSON(raw)
 	}
 	a.Printf("Built %s from Linux %s, with %s and %s.\n", r.Dir, r.Kernel, ui.Count(r.Modules, "module"), ui.Count(r.Firmware, "firmware file"))
 	for _, name := range slices.Sorted(maps.Keys(r.Files)) {

@@ -9,7 +9,6 @@ import (
 )
 
 func imageBuild(a *cli.App) *cobra.Command {
-	var o cli.Output
 	q := &berthv1.BuildContainerImageRequest{}
 	cmd := a.Leaf("build PACKAGE...", "Build a container image from Debian packages",
 		"A server downloads the packages of Debian 12 with their dependencies, and stores the image for the architectures of the cluster's nodes. No maintainer script runs. "+
@@ -26,21 +25,17 @@ func imageBuild(a *cli.App) *cobra.Command {
 			return err
 		}
 		done, err := debimage.Follow(stream, func(line string) {
-			if !o.Structured() {
+			if !a.Structured() {
 				a.Printf("  %s\n", line)
 			}
 		})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, done, func() error {
-			a.Printf("%s\n%s\n", done.GetReference(), describeContainerImage(done.GetImage()))
-			return nil
-		})
+		return a.Report(done, "%s\n%s", done.GetReference(), describeContainerImage(done.GetImage()))
 	}
 	cmd.Flags().StringVar(&q.Name, "tag", "", "`name` of the image, as REPOSITORY:TAG")
 	cmd.Flags().BoolVar(&q.Refresh, "refresh", false, "download the current versions, even if the store or the server's cache has the image")
 	cmd.Flags().StringArrayVar(&q.Maven, "maven", nil, "add a JAR to /opt/maven, as `group:artifact:version[:classifier]@sha256:checksum`; repeatable")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

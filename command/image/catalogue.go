@@ -16,18 +16,13 @@ import (
 )
 
 func imageCatalogue(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("catalogue", "List the cloud images that can be downloaded", "USER is the account that cloud-init creates by default. Store an image with berth image download.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("catalogue", "List the cloud images that can be downloaded", "USER is the account that cloud-init creates by default. Store an image with berth image download.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			r, err := c.Images.ListCloudImages(ctx, &berthv1.ListCloudImagesRequest{})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, r.GetImages(), func() error {
+			return cli.ShowList(a, r.GetImages(), func() error {
 				t := ui.NewTable(ui.Column{Title: "IMAGE"}, ui.Column{Title: "ARCH"}, ui.Column{Title: "USER", Drop: 2}, ui.Column{Title: "DESCRIPTION", Drop: 1})
 				for _, i := range r.GetImages() {
 					t.Add(i.GetName(), i.GetArch(), i.GetUser(), i.GetDescription())
@@ -35,40 +30,33 @@ func imageCatalogue(a *cli.App) *cobra.Command {
 				return a.Table(t)
 			})
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func imageDownload(a *cli.App) *cobra.Command {
-	var o cli.Output
 	req := &berthv1.DownloadImageRequest{}
-	cmd := a.Leaf("download NAME", "Download a cloud image to the cluster",
+	cmd := a.Remote("download NAME", "Download a cloud image to the cluster",
 		"The leader downloads an image of berth image catalogue, and verifies it against its publisher's checksum. Nothing is downloaded if NAME is already an image. "+OwnerHelp,
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req.Name = args[0]
-			image, err := DownloadImage(ctx, a, c, req, &o)
+			image, err := DownloadImage(ctx, a, c, req)
 			if err != nil {
 				return err
 			}
-			return showStoredImage(a, &o, image)
+			return showStoredImage(a, image)
 		})
 	cmd.Flags().BoolVar(&req.Refresh, "refresh", false, "download the publisher's current build even if the image exists")
 	cmd.Flags().BoolVar(&req.Private, "private", false, PrivateHelp)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // DownloadImage requests an image of the catalogue, and displays the progress unless o is structured.
-func DownloadImage(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.DownloadImageRequest, o *cli.Output) (*berthv1.Image, error) {
+func DownloadImage(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.DownloadImageRequest) (*berthv1.Image, error) {
 	stream, err := c.Images.DownloadImage(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	tracker := progress.New(a, o)
+	tracker := progress.New(a)
 	var image *berthv1.Image
 	for {
 		switch p, err := stream.Recv(); {

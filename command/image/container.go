@@ -54,12 +54,12 @@ func listContainerImages(ctx context.Context, c *client.Client, prefix string, a
 	return list, used, err
 }
 
-func showContainerImages(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, prefix string, all bool) error {
+func showContainerImages(ctx context.Context, a *cli.App, c *client.Client, prefix string, all bool) error {
 	list, used, err := listContainerImages(ctx, c, prefix, all)
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, o, list, func() error { return containerImageTable(ctx, a, c, list, used) })
+	return cli.ShowList(a, list, func() error { return containerImageTable(ctx, a, c, list, used) })
 }
 
 // appendContainerImages prints the table of VM images and then that of container images. It omits an
@@ -99,10 +99,7 @@ func containerImageTable(ctx context.Context, a *cli.App, c *client.Client, list
 
 // jobsByImage returns the names of the active jobs that use each image of the store, by storeName.
 func jobsByImage(ctx context.Context, c *client.Client) (map[string]map[string]bool, error) {
-	uses, err := cli.Collect(func(token string) ([]*berthv1.ImageUse, string, error) {
-		r, err := c.ImageUses.ListImageUses(ctx, &berthv1.ListImageUsesRequest{PageToken: token})
-		return r.GetUses(), r.GetNextPageToken(), err
-	})
+	uses, err := client.All(ctx, c.ImageUses.ListImageUses, &berthv1.ListImageUsesRequest{}, (*berthv1.ListImageUsesResponse).GetUses)
 	jobs := map[string]map[string]bool{}
 	for _, u := range uses {
 		if ref, ok := berthv1.ParseStoreImage(u.GetImage()); ok {
@@ -115,13 +112,13 @@ func jobsByImage(ctx context.Context, c *client.Client) (map[string]map[string]b
 	return jobs, err
 }
 
-func inspectContainerImage(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, text string) error {
+func inspectContainerImage(ctx context.Context, a *cli.App, c *client.Client, text string) error {
 	namespace, name := containerName(c, text)
 	i, err := c.Registry.GetContainerImage(ctx, &berthv1.GetContainerImageRequest{Namespace: namespace, Name: name})
 	if err != nil {
 		return err
 	}
-	return a.Show(o, i, func() error {
+	return a.Show(i, func() error {
 		a.Printf("%s\n%s\npushed %s\n", a.Paint(ui.Bold, storeName(i, "")), describeContainerImage(i), ui.Ago(i.GetPushTime(), time.Now()))
 		printIfMissing(a, i.GetMissing())
 		if len(i.GetTags()) > 0 {

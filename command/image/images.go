@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/bytesize"
@@ -26,7 +27,6 @@ func Commands(a *cli.App) *cobra.Command {
 }
 
 func imageImport(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var checksum string
 	var plainHTTP, private bool
 	image := &berthv1.Image{}
@@ -42,7 +42,7 @@ func imageImport(a *cli.App) *cobra.Command {
 			return err
 		}
 		if i := (containerImport{name: args[0], source: args[1], arch: image.GetArch(), checksum: checksum, plainHTTP: plainHTTP}); i.applies(image.GetFormat()) {
-			return importContainerImage(a, cmd, c, &o, i)
+			return importContainerImage(a, cmd, c, i)
 		}
 		src, size, err := openImage(a, args[1])
 		if err != nil {
@@ -50,7 +50,7 @@ func imageImport(a *cli.App) *cobra.Command {
 		}
 		defer src.Close()
 		image.Name = args[0]
-		if !o.Structured() {
+		if !a.Structured() {
 			src = &progressReader{ReadCloser: src, progress: a.NewProgress(), size: size}
 		}
 		if private {
@@ -60,7 +60,7 @@ func imageImport(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return showStoredImage(a, &o, imported)
+		return showStoredImage(a, imported)
 	}
 	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX, or of a container image's manifest")
 	cmd.Flags().BoolVar(&private, "private", false, PrivateHelp)
@@ -70,8 +70,7 @@ func imageImport(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&image.Format, "format", "auto", "expected `format`; use file for a kernel or initrd")
 	cmd.Flags().StringVar(&image.Description, "description", "", "`text` that describes the image")
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // Help texts of the commands that create VM images.
@@ -88,8 +87,8 @@ func Owner(i *berthv1.Image) string {
 	return "private to namespace " + i.GetNamespace()
 }
 
-func showStoredImage(a *cli.App, o *cli.Output, i *berthv1.Image) error {
-	return a.Show(o, i, func() error {
+func showStoredImage(a *cli.App, i *berthv1.Image) error {
+	return a.Show(i, func() error {
 		a.Printf("%s\n%s\n", i.Ref(), strings.Join(describeImage(i), ", "))
 		NoteImageOwner(a, i)
 		return nil
@@ -156,25 +155,17 @@ func describeImage(i *berthv1.Image) []string {
 }
 
 func imageList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var prefix string
 	var containers, all bool
-	cmd := a.Leaf("list", "List images", "Lists the shared VM images, the VM and container images of the namespace, and then the digests that jobs use. -json and -t show the VM images, or the list that -containers or -jobs selects.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List images", "Lists the shared VM images, the VM and container images of the namespace, and then the digests that jobs use. -json and -t show the VM images, or the list that -containers or -jobs selects.", func(ctx context.Context, c *client.Client, _ []string) error {
 		if containers || all {
-			return showContainerImages(ctx, a, c, &o, prefix, all)
+			return showContainerImages(ctx, a, c, prefix, all)
 		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
-			r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{PageToken: token, Prefix: prefix})
-			return r.GetImages(), r.GetNextPageToken(), err
-		})
+		list, err := client.All(ctx, c.Images.ListImages, &berthv1.ListImagesRequest{Prefix: prefix}, (*berthv1.ListImagesResponse).GetImages)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			t := ui.NewTable(ui.Column{Title: "IMAGE", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "FORMAT", Drop: 3}, ui.Column{Title: "DISK", Drop: 2},
 				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1}, ui.Column{Title: "OWNER", Drop: 1}, ui.Column{Title: "FILE", Drop: 1})
 			for _, i := range list {
@@ -190,9 +181,8 @@ func imageList(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&containers, "containers", false, "list only container images")
 	cmd.Flags().BoolVar(&all, "manifests", false, "like -containers, and include signatures, attestations and the manifests of each platform")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
-	o.Register(cmd)
-	withImageUses(a, cmd, &o, &prefix)
-	return cmd
+	withImageUses(a, cmd, &prefix)
+	return a.WithOutput(cmd)
 }
 
 // missingCell marks an image whose files no server has.
@@ -215,22 +205,17 @@ func shortDigest(digest string) string {
 }
 
 func imageInspect(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var private bool
-	cmd := a.Leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...". A container image is "shop:7" or "images.berth/NAMESPACE/shop@sha256:...".`,
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("inspect NAME", "Show an image and the jobs that use it", `NAME is an image name such as "debian-12". To select an older version, add its digest: "debian-12@sha256:...". A container image is "shop:7" or "images.berth/NAMESPACE/shop@sha256:...".`,
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if isContainerName(args[0]) {
-				return inspectContainerImage(ctx, a, c, &o, args[0])
+				return inspectContainerImage(ctx, a, c, args[0])
 			}
 			i, err := c.Images.GetImage(ctx, &berthv1.GetImageRequest{Name: args[0], Private: private})
 			if err != nil {
 				return suggestContainer(ctx, c, args[0], err)
 			}
-			return a.Show(&o, i, func() error {
+			return a.Show(i, func() error {
 				a.Printf("%s@%s\n", a.Paint(ui.Bold, i.GetName()), i.GetDigest())
 				a.Printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
 				if i.GetNamespace() != "" {
@@ -247,20 +232,15 @@ func imageInspect(a *cli.App) *cobra.Command {
 			})
 		})
 	cmd.Flags().BoolVar(&private, "private", false, "show the namespace's VM image; the default with the image-write capability is the shared one")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func imageDelete(a *cli.App) *cobra.Command {
 	var force, private bool
-	cmd := a.Leaf("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.
+	cmd := a.Remote("delete NAME", "Delete an image", `A name such as "debian-12" deletes all versions. A name with a digest, "debian-12@sha256:...", deletes one version. Images that jobs reference are deleted only with -force. Running VMs are not affected.
 
 For a container image, "shop:7" deletes the tag, and the image if it has no other tag. "images.berth/NAMESPACE/shop@sha256:..." deletes one image with its tags, and "images.berth/NAMESPACE/shop" all of them. An image that a version in a job's history needs cannot be deleted.`,
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if isContainerName(args[0]) {
 				return deleteContainerImage(ctx, a, c, args[0], force)
 			}

@@ -55,7 +55,7 @@ func (i containerImport) applies(format string) bool {
 	return ocirepo.IsArchive(f, info.Size())
 }
 
-func importContainerImage(a *cli.App, cmd *cobra.Command, c *client.Client, o *cli.Output, i containerImport) error {
+func importContainerImage(a *cli.App, cmd *cobra.Command, c *client.Client, i containerImport) error {
 	for _, flag := range []string{"os", "format", "description", "private"} {
 		if cmd.Flags().Changed(flag) {
 			return problem.New(problem.Invalid, "-"+flag, "the flag applies only to VM images")
@@ -70,7 +70,7 @@ func importContainerImage(a *cli.App, cmd *cobra.Command, c *client.Client, o *c
 	}
 	to.Tag, to.Digest = cmp.Or(to.Tag, "latest"), i.checksum
 	push := ocirepo.Push{Registry: c.Registry, To: to, Arch: i.arch}
-	if !o.Structured() {
+	if !a.Structured() {
 		progress := a.NewProgress()
 		push.Progress = func(sent, total int64) {
 			progress.Update([]ui.Stage{{Label: "sent", Done: int(sent >> 20), Total: int(max(total, sent) >> 20), Detail: "MiB"}})
@@ -80,7 +80,7 @@ func importContainerImage(a *cli.App, cmd *cobra.Command, c *client.Client, o *c
 	if err != nil {
 		return err
 	}
-	return a.Show(o, image, func() error {
+	return a.Show(image, func() error {
 		a.Printf("%s\n%s\n", storeName(image, to.Tag), describeContainerImage(image))
 		if push.Attached > 0 {
 			a.Printf("signatures and attestations: %d\n", push.Attached)

@@ -17,7 +17,6 @@ import (
 )
 
 func imagePrefetch(a *cli.App) *cobra.Command {
-	var o cli.Output
 	q := &berthv1.PrefetchImageRequest{}
 	cmd := a.Leaf("prefetch [IMAGE]", "Download an image to nodes before a job needs it",
 		"IMAGE is a container image or a VM image, written as in a task's config. With -job, the nodes that meet the job's constraints download all of its images. "+
@@ -46,12 +45,12 @@ func imagePrefetch(a *cli.App) *cobra.Command {
 		for {
 			update, err := stream.Recv()
 			if errors.Is(err, io.EOF) {
-				return showPrefetch(a, &o, &p)
+				return showPrefetch(a, &p)
 			}
 			if err != nil {
 				return err
 			}
-			if stage := p.apply(update); !o.Structured() {
+			if stage := p.apply(update); !a.Structured() {
 				progress.Update([]ui.Stage{stage})
 				if !progress.Live() && update.GetMessage() != "" && update.GetNodeId() == p.followed {
 					a.Printf("%s\n", stage.Detail)
@@ -68,8 +67,7 @@ func imagePrefetch(a *cli.App) *cobra.Command {
 	f.StringVar(&q.AuthVariable, "auth-variable", "", "`variable` with the credentials for a container image's registry")
 	f.StringVar(&q.Checksum, "checksum", "", "`digest` of a VM image at a URL, as sha256:HEX or sha512:HEX")
 	f.Uint32Var(&q.Parallel, "parallel", 0, "`number` of nodes that download concurrently, at most 1000 (default 100)")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // prefetchState holds the latest state of each node.
@@ -100,9 +98,9 @@ func (p *prefetchState) apply(update *berthv1.PrefetchProgress) ui.Stage {
 	return stage
 }
 
-func showPrefetch(a *cli.App, o *cli.Output, p *prefetchState) error {
+func showPrefetch(a *cli.App, p *prefetchState) error {
 	nodes := slices.SortedFunc(maps.Values(p.nodes), func(x, y *berthv1.PrefetchProgress) int { return cmp.Compare(x.GetNodeName(), y.GetNodeName()) })
-	err := cli.ShowList(a, o, nodes, func() error {
+	err := cli.ShowList(a, nodes, func() error {
 		for _, node := range nodes {
 			if node.GetProblem() != nil {
 				a.Printf("%s: %s\n", node.GetNodeName(), ui.OneLine(problem.FromProto(node.GetProblem()).Reason))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -22,19 +23,15 @@ func listImageUses(ctx context.Context, a *cli.App, q *berthv1.ListImageUsesRequ
 	if err != nil {
 		return nil, err
 	}
-	return cli.Collect(func(token string) ([]*berthv1.ImageUse, string, error) {
-		q.PageToken = token
-		r, err := c.ImageUses.ListImageUses(ctx, q)
-		return r.GetUses(), r.GetNextPageToken(), err
-	})
+	return client.All(ctx, c.ImageUses.ListImageUses, q, (*berthv1.ListImageUsesResponse).GetUses)
 }
 
 // withImageUses adds the images that jobs use to the command that lists stored images.
-func withImageUses(a *cli.App, cmd *cobra.Command, o *cli.Output, prefix *string) {
+func withImageUses(a *cli.App, cmd *cobra.Command, prefix *string) {
 	only, listStored := cmd.Flags().Bool("jobs", false, "list only the images that jobs use, with their digests"), cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !*only {
-			if err := listStored(cmd, args); err != nil || o.Structured() || cmd.Flags().Changed("containers") || cmd.Flags().Changed("manifests") {
+			if err := listStored(cmd, args); err != nil || a.Structured() || cmd.Flags().Changed("containers") || cmd.Flags().Changed("manifests") {
 				return err
 			}
 		}
@@ -51,7 +48,7 @@ func withImageUses(a *cli.App, cmd *cobra.Command, o *cli.Output, prefix *string
 		default:
 			a.Printf("\n")
 		}
-		return cli.ShowList(a, o, uses, func() error {
+		return cli.ShowList(a, uses, func() error {
 			if len(uses) == 0 {
 				a.Note("No active job uses an image.")
 				return nil
@@ -77,7 +74,6 @@ func useRow(a *cli.App, u *berthv1.ImageUse, more ...any) []any {
 }
 
 func imageSearch(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var version string
 	cmd := a.Leaf("search PACKAGE", "Find the jobs whose container images contain a package",
 		"Searches the SPDX and CycloneDX SBOMs that are attached to the images of active jobs, whether or not they are signed. "+
@@ -90,11 +86,10 @@ func imageSearch(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, uses, func() error { return printPackages(a, uses, strings.TrimSpace(args[0]+" "+version)) })
+			return cli.ShowList(a, uses, func() error { return printPackages(a, uses, strings.TrimSpace(args[0]+" "+version)) })
 		})
 	cmd.Flags().StringVar(&version, "version", "", "only this `version`, or versions that satisfy comparisons such as \">= 2.0, < 2.17.1\"")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printPackages(a *cli.App, uses []*berthv1.ImageUse, query string) error {
@@ -126,7 +121,6 @@ func taskOf(a *cli.App, u *berthv1.ImageUse) string {
 }
 
 func imageCheck(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("check", "Check active jobs against the image policies",
 		"Verifies the digests that run now, against the policies in every mode. It changes nothing. The exit code is 1 if there are violations.",
 		func(ctx context.Context, _ []string) error {
@@ -134,7 +128,7 @@ func imageCheck(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = cli.ShowList(a, &o, uses, func() error {
+			err = cli.ShowList(a, uses, func() error {
 				if len(uses) == 0 {
 					a.Printf("No active job violates an image policy.\n")
 				}
@@ -151,6 +145,5 @@ func imageCheck(a *cli.App) *cobra.Command {
 			}
 			return err
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -11,13 +11,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) machinePower() *cobra.Command {
-	var o cli.Output
 	cmd := a.machineLeaf("power NAME [ACTION]", "Show or change a machine's power state",
 		"ACTION is status (the default), on, off, soft (ask the operating system to shut down), cycle or reset.",
 		func(ctx context.Context, c *client.Client, args []string) error {
@@ -29,14 +27,10 @@ func (a *app) machinePower() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
-				a.Printf("The power of %s is %s.\n", args[0], r.GetPower())
-				return nil
-			})
+			return a.Report(r, "The power of %s is %s.", args[0], r.GetPower())
 		})
 	cmd.Example = "  berth machine power m14\n  berth machine power m14 cycle"
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) machineConsole() *cobra.Command {
@@ -58,7 +52,6 @@ func (a *app) machineConsole() *cobra.Command {
 }
 
 func (a *app) machineSensors() *cobra.Command {
-	var o cli.Output
 	var q berthv1.GetMachineSensorsRequest
 	cmd := a.machineLeaf("sensors NAME", "Show a machine's sensors and event log", "", func(ctx context.Context, c *client.Client, args []string) error {
 		q.Machine = args[0]
@@ -66,12 +59,11 @@ func (a *app) machineSensors() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error { return a.printSensors(r, q.GetEvents()) })
+		return a.Show(r, func() error { return a.printSensors(r, q.GetEvents()) })
 	})
 	cmd.Example = "  berth machine sensors -events m14"
 	cmd.Flags().BoolVar(&q.Events, "events", false, "also show the BMC's event log")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printSensors(r *berthv1.GetMachineSensorsResponse, events bool) error {
@@ -103,7 +95,6 @@ func (a *app) printSensors(r *berthv1.GetMachineSensorsResponse, events bool) er
 }
 
 func (a *app) machineFencing() *cobra.Command {
-	var o cli.Output
 	var edits []func(*berthv1.FencingPolicy)
 	cmd := a.machineLeaf("fencing", "Show or change the fencing policy for lost hosts",
 		"Fencing powers off a lost host through its BMC, so that its allocations can safely restart on other nodes. A host is lost when its node is down or disconnected. Fencing applies to machines that were enrolled with -host-node, and to machines installed by a metal job whose task config has a join block. It is off by default.",
@@ -118,7 +109,7 @@ func (a *app) machineFencing() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, p, func() error {
+			return a.Show(p, func() error {
 				a.Printf("Enabled   %t\nDelay     %s\nBudget    %s per %s\nMax lost  %d%% of hosts\n",
 					p.GetEnabled(), p.GetDelay().AsDuration(), ui.Count(p.GetBudget(), "host"), p.GetWindow().AsDuration(), p.GetMaxLostPercent())
 				return nil
@@ -132,8 +123,7 @@ func (a *app) machineFencing() *cobra.Command {
 	flags.Func("window", "`duration` of the window for -budget", policyEdit(&edits, time.ParseDuration, func(p *berthv1.FencingPolicy, d time.Duration) { p.Window = durationpb.New(d) }))
 	flags.Func("budget", "maximum `number` of hosts fenced per window", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.Budget = n }))
 	flags.Func("max-lost", "suspend fencing while more than this `percentage` of hosts is lost", policyEdit(&edits, parsePositive, func(p *berthv1.FencingPolicy, n uint32) { p.MaxLostPercent = n }))
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // policyEdit returns a flag handler that records an edit.

@@ -40,7 +40,6 @@ func (a *app) machineCheck() *cobra.Command {
 // CheckCommand returns `berth machine check`. Without check, berthd tests a BMC that is not enrolled.
 func CheckCommand(core *cli.App, check BMCChecker) *cobra.Command {
 	a := &app{core}
-	var o cli.Output
 	var f checkFlags
 	var file string
 	cmd := a.Leaf("check [NAME]", "Test a BMC without changing anything, and write a report",
@@ -52,10 +51,10 @@ func CheckCommand(core *cli.App, check BMCChecker) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(&o, report, func() error { a.printBMCReport(report); return nil }); err != nil {
+			if err := a.Show(report, func() error { a.printBMCReport(report); return nil }); err != nil {
 				return err
 			}
-			if file != "" || !o.Structured() {
+			if file != "" || !a.Structured() {
 				if err := a.writeBMCReport(cmp.Or(file, time.Now().UTC().Format("bmc-check-20060102T150405Z.json")), report); err != nil {
 					return err
 				}
@@ -75,8 +74,7 @@ func CheckCommand(core *cli.App, check BMCChecker) *cobra.Command {
 	cmd.Flags().StringVar(&f.passwordFile, "password-file", "", "read the BMC password from `file`, or from standard input with -")
 	cmd.Flags().StringVar(&f.caFile, "bmc-ca-file", "", "`file` with the CA or the certificate of the BMC")
 	cmd.Flags().StringVar(&file, "report", "", "write the report to `file` (default: bmc-check-TIME.json, or none with -json and -t)")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) checkBMC(ctx context.Context, check BMCChecker, f *checkFlags, args []string) (*berthv1.BmcReport, error) {

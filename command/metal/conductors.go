@@ -18,13 +18,12 @@ func (a *app) conductorCommands() *cobra.Command {
 }
 
 func (a *app) conductorList() *cobra.Command {
-	var o cli.Output
 	cmd := a.ClusterLeaf("list", "List the conductors that are approved or waiting", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
 		r, err := c.ListConductors(ctx, &berthv1.ListConductorsRequest{})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, r.GetConductors(), func() error {
+		return cli.ShowList(a.App, r.GetConductors(), func() error {
 			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "ZONE"}, ui.Column{Title: "STATUS"},
 				ui.Column{Title: "APPROVED", Drop: 1}, ui.Column{Title: "BY", Drop: 2})
 			for _, c := range r.GetConductors() {
@@ -37,8 +36,7 @@ func (a *app) conductorList() *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) conductorApprove() *cobra.Command {

@@ -119,7 +119,7 @@ type enrollFlags struct {
 	clean, adopt, update bool
 }
 
-func (f *enrollFlags) register(cmd *cobra.Command) {
+func (f *enrollFlags) register(a *app, cmd *cobra.Command) {
 	for _, field := range machineFields {
 		field.register(cmd, func(value string) { f.edits = append(f.edits, [2]string{field.name, value}) })
 	}
@@ -127,7 +127,7 @@ func (f *enrollFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.clean, "clean", false, "erase all disks after the inspection")
 	cmd.Flags().BoolVar(&f.adopt, "adopt", false, "keep the running operating system, and do not reboot or inspect the machine")
 	cmd.Flags().BoolVar(&f.update, "update", false, "change the given settings of a machine that is already enrolled")
-	f.machineFlags.register(cmd, true)
+	f.machineFlags.register(a, cmd, true)
 }
 
 // request returns the enrollment request for a machine. row overrides the flags, which override
@@ -226,6 +226,6 @@ func (a *app) machineEnroll() *cobra.Command {
 	cmd.Example = "  berth machine enroll m14 -bmc ipmi://10.0.9.14 -username admin -password-file bmc.txt -boot-mac 3c:ec:ef:01:02:03\n" +
 		"  berth machine enroll m15 -bmc redfish://10.0.9.15 -trust-on-first-use -username admin -boot-mac 3c:ec:ef:01:02:04 -boot-method virtual-media -boot-address 10.0.0.15/24\n" +
 		"  berth machine enroll m14 -update -password-file new.txt"
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }

@@ -17,16 +17,15 @@ import (
 
 // machineFlags are the flags of commands that start operations.
 type machineFlags struct {
-	cli.Output
 	yes, detach bool
 }
 
-func (f *machineFlags) register(cmd *cobra.Command, confirms bool) {
+func (f *machineFlags) register(a *app, cmd *cobra.Command, confirms bool) {
 	cmd.Flags().BoolVar(&f.detach, "detach", false, "return without waiting for the operation")
 	if confirms {
 		cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	}
-	f.Output.Register(cmd)
+	a.WithOutput(cmd)
 }
 
 // finishMachines waits for the machines' operations and prints the result. It fails if a machine
@@ -37,11 +36,11 @@ func (a *app) finishMachines(ctx context.Context, c *client.Client, f *machineFl
 	}
 	m, awaited := machines[0], machines[0].Busy() && !f.detach
 	if awaited {
-		if m, err = a.awaitMachine(ctx, c, m, !f.Structured()); err != nil {
+		if m, err = a.awaitMachine(ctx, c, m, !a.Structured()); err != nil {
 			return err
 		}
 	}
-	if err := a.Show(&f.Output, m, func() error { a.printMachineResult(m); return nil }); err != nil || !awaited {
+	if err := a.Show(m, func() error { a.printMachineResult(m); return nil }); err != nil || !awaited {
 		return err
 	}
 	return quarantineExit(m)
@@ -61,10 +60,10 @@ func (a *app) finishMachineList(ctx context.Context, c *client.Client, f *machin
 			exit = quarantineExit(machines[i])
 		}
 	}
-	if len(machines) == 0 && !f.Structured() {
+	if len(machines) == 0 && !a.Structured() {
 		return nil
 	}
-	if err := cli.ShowList(a.App, &f.Output, machines, func() error { return a.printMachines(machines) }); err != nil {
+	if err := cli.ShowList(a.App, machines, func() error { return a.printMachines(machines) }); err != nil {
 		return err
 	}
 	return exit

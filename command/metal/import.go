@@ -49,7 +49,7 @@ func (a *app) machineImport() *cobra.Command {
 		})
 	cmd.ValidArgsFunction = nil
 	cmd.Example = "  berth machine import rack7.csv -username admin -password-file bmc.txt -rack r7"
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 

@@ -29,11 +29,7 @@ func Commands(core *cli.App) *cobra.Command {
 // machineLeaf is like Leaf for a command that needs a client and whose first argument is a
 // machine.
 func (a *app) machineLeaf(use, short, long string, do func(context.Context, *client.Client, []string) error) *cobra.Command {
-	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		return do(ctx, c, args)
 	})
 	cmd.ValidArgsFunction = a.completeMachines()
@@ -92,30 +88,24 @@ func machineActivity(m *berthv1.Machine) string {
 }
 
 func (a *app) machineList() *cobra.Command {
-	var o cli.Output
 	var q berthv1.ListMachinesRequest
 	cmd := a.machineLeaf("list", "List machines", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		list, err := List(ctx, c, &q)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, list, func() error { return a.printMachines(list) })
+		return cli.ShowList(a.App, list, func() error { return a.printMachines(list) })
 	})
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.Example = "  berth machine list\n  berth machine list -filter 'phase == \"available\"'"
 	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "list only names that start with `prefix`")
 	cmd.Flags().StringVar(&q.Filter, "filter", "", "list only machines that match `expression`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // List returns the machines of all pages.
 func List(ctx context.Context, c *client.Client, q *berthv1.ListMachinesRequest) ([]*berthv1.Machine, error) {
-	return cli.Collect(func(token string) ([]*berthv1.Machine, string, error) {
-		q.PageToken = token
-		r, err := c.Machines.ListMachines(ctx, q)
-		return r.GetMachines(), r.GetNextPageToken(), err
-	})
+	return client.All(ctx, c.Machines.ListMachines, q, (*berthv1.ListMachinesResponse).GetMachines)
 }
 
 func (a *app) printMachines(list []*berthv1.Machine) error {

@@ -89,7 +89,7 @@ func (a *app) machineAction(use, short, long string, q *berthv1.OperateMachineRe
 		return a.operateMachines(ctx, c, &f, q, names)
 	})
 	cmd.Example = "  berth machine " + q.GetAction() + " m14"
-	f.register(cmd, q.GetAction() != "maintenance" && q.GetAction() != "adopt")
+	f.register(a, cmd, q.GetAction() != "maintenance" && q.GetAction() != "adopt")
 	return cmd
 }
 

@@ -17,7 +17,6 @@ import (
 )
 
 func (a *app) machineStatus() *cobra.Command {
-	var o cli.Output
 	var wait bool
 	cmd := a.machineLeaf("status [NAME]", "Show a machine's state, operation and inventory", "Without NAME, lists the machines.",
 		func(ctx context.Context, c *client.Client, args []string) error {
@@ -26,24 +25,23 @@ func (a *app) machineStatus() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.finishMachineList(ctx, c, &machineFlags{Output: o, detach: !wait}, list)
+				return a.finishMachineList(ctx, c, &machineFlags{detach: !wait}, list)
 			}
 			m, err := c.Machines.GetMachine(ctx, &berthv1.GetMachineRequest{Machine: args[0]})
 			if err == nil && wait {
-				m, err = a.awaitMachine(ctx, c, m, m.Busy() && !o.Structured())
+				m, err = a.awaitMachine(ctx, c, m, m.Busy() && !a.Structured())
 			}
 			if err != nil {
 				return err
 			}
-			if err := a.Show(&o, m, func() error { return a.printMachine(m) }); err != nil || !wait {
+			if err := a.Show(m, func() error { return a.printMachine(m) }); err != nil || !wait {
 				return err
 			}
 			return quarantineExit(m)
 		})
 	cmd.Example = "  berth machine status m14\n  berth machine status -wait m14"
 	cmd.Flags().BoolVar(&wait, "wait", false, "follow the current operation first, and exit with 1 if the machine is quarantined")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printMachine(m *berthv1.Machine) error {

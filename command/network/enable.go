@@ -152,10 +152,7 @@ func (r *enableRun) awaitDatabases(ctx context.Context, c *client.Client) error 
 
 func (r *enableRun) awaitNodes(ctx context.Context, c *client.Client) error {
 	for deadline := time.Now().Add(nodeTimeout); ; {
-		nodes, err := cli.Collect(func(token string) ([]*berthv1.Node, string, error) {
-			page, err := c.Nodes.ListNodes(ctx, &berthv1.ListNodesRequest{PageToken: token})
-			return page.GetNodes(), page.GetNextPageToken(), err
-		})
+		nodes, err := client.All(ctx, c.Nodes.ListNodes, &berthv1.ListNodesRequest{}, (*berthv1.ListNodesResponse).GetNodes)
 		if err != nil {
 			return err
 		}

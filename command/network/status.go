@@ -17,30 +17,18 @@ import (
 )
 
 func (a *app) listCommand() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List tenant networks", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List tenant networks", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		networks, err := cli.Resources(ctx, c, networkkind.Network.Name)
 		if err != nil {
 			return err
 		}
-		networks, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
-			page, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: networkkind.Network.Name, Namespace: c.Namespace(), PageToken: token})
-			return page.GetResources(), page.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, &o, networks, func() error { return a.printNetworks(ctx, c, networks) })
+		return cli.ShowList(a.App, networks, func() error { return a.printNetworks(ctx, c, networks) })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func listAttachments(ctx context.Context, c *client.Client, network string) ([]*berthv1.Attachment, error) {
-	return cli.Collect(func(token string) ([]*berthv1.Attachment, string, error) {
-		page, err := c.Networks.ListAttachments(ctx, &berthv1.ListAttachmentsRequest{Namespace: c.Namespace(), Network: network, PageToken: token})
-		return page.GetAttachments(), page.GetNextPageToken(), err
-	})
+	return client.All(ctx, c.Networks.ListAttachments, &berthv1.ListAttachmentsRequest{Namespace: c.Namespace(), Network: network}, (*berthv1.ListAttachmentsResponse).GetAttachments)
 }
 
 func (a *app) printNetworks(ctx context.Context, c *client.Client, networks []*berthv1.Resource) error {
@@ -89,14 +77,9 @@ func statusOf(r *berthv1.Resource) string {
 }
 
 func (a *app) statusCommand() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status [NETWORK]", "Show a network and its attachments",
+	cmd := a.Remote("status [NETWORK]", "Show a network and its attachments",
 		"Without a network, lists the attachments of all networks in the namespace. The JSON output is the list of attachments.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			var r *berthv1.Resource
 			if len(args) > 0 {
 				if r, err = c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: networkkind.Network.Name, Namespace: c.Namespace(), Name: args[0]}); err != nil {
@@ -107,15 +90,14 @@ func (a *app) statusCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, attachments, func() error {
+			return cli.ShowList(a.App, attachments, func() error {
 				if r != nil {
 					a.printNetwork(r)
 				}
 				return a.printAttachments(attachments)
 			})
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printNetwork(r *berthv1.Resource) {

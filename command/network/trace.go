@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -16,17 +17,12 @@ import (
 const exitDropped = 2
 
 func (a *app) traceCommand() *cobra.Command {
-	var o cli.Output
 	q := &berthv1.TraceConnectionRequest{}
-	cmd := a.Leaf("trace FROM TO [PORT]", "Show which rules and routes allow or drop a connection",
+	cmd := a.Remote("trace FROM TO [PORT]", "Show which rules and routes allow or drop a connection",
 		"FROM and TO are instances, as JOB.GROUP[INDEX], or addresses. TO can also be the name of a floating IP. PORT is a port such as 443/tcp, or icmp, "+
 			"which is the default. The trace evaluates the configuration and sends no packet.\n"+
 			"Exit codes: 0 if the connection is allowed; 2 if it is dropped; 1 after an error.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if q.Namespace, q.From, q.To = c.Namespace(), args[0], args[1]; len(args) > 2 {
 				q.Port = args[2]
 			}
@@ -34,14 +30,13 @@ func (a *app) traceCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(&o, trace, func() error { return a.printTrace(trace) }); err != nil || trace.GetAllowed() {
+			if err := a.Show(trace, func() error { return a.printTrace(trace) }); err != nil || trace.GetAllowed() {
 				return err
 			}
 			return &cli.ExitStatus{Code: exitDropped}
 		})
 	cmd.Flags().StringVar(&q.Network, "network", "", "`network` of the source, if it has several")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printTrace(trace *berthv1.TraceConnectionResponse) error {

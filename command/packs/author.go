@@ -70,7 +70,6 @@ func (a *app) initialize() *cobra.Command {
 }
 
 func (a *app) show() *cobra.Command {
-	var o cli.Output
 	var readme bool
 	var source sourceFlags
 	cmd := a.Leaf("show SOURCE", "Show a pack's variables, secrets and actions", sourceHelp, func(ctx context.Context, args []string) error {
@@ -78,7 +77,7 @@ func (a *app) show() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, info, func() error {
+		return a.Show(info, func() error {
 			a.Printf("%s %s  %s\n", a.Paint(ui.Bold, ui.OneLine(info.GetName())), ui.OneLine(info.GetManifest().GetVersion()), ui.OneLine(info.GetManifest().GetDescription()))
 			if readme {
 				a.printText(info.GetReadme())
@@ -90,8 +89,7 @@ func (a *app) show() *cobra.Command {
 	source.register(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
 	cmd.Flags().BoolVar(&readme, "readme", false, "print the pack's manual instead")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printInputs(info *berthv1.PackInfo) error {

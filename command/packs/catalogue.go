@@ -27,7 +27,6 @@ func (a *app) listCatalogue(ctx context.Context, reference string) ([]*berthv1.P
 }
 
 func (a *app) catalogue() *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("catalogue [PACK]", "List the packs that can be installed, or the versions of one",
 		"The scope of a pack is builtin, cluster (published by an operator) or project. `berth pack show PACK` describes one.",
 		func(ctx context.Context, args []string) error {
@@ -35,7 +34,7 @@ func (a *app) catalogue() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, packs, func() error {
+			return cli.ShowList(a.App, packs, func() error {
 				if len(args) > 0 && len(packs) == 1 && len(packs[0].GetReleases()) > 0 {
 					return a.printReleases(packs[0].GetReleases())
 				}
@@ -47,8 +46,7 @@ func (a *app) catalogue() *cobra.Command {
 			})
 		})
 	cmd.Aliases = []string{"catalog"}
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printReleases(releases []*berthv1.PackRelease) error {
@@ -95,7 +93,6 @@ func scopeOf(cluster bool) string {
 }
 
 func (a *app) publish() *cobra.Command {
-	var o cli.Output
 	q := &berthv1.PublishPackRequest{}
 	cmd := a.sourceLeaf("publish SOURCE", "Check a pack and add it to the catalogue",
 		"Only the current project sees it, unless -cluster is set. The name and the version come from pack.hcl. A published version never changes.",
@@ -113,18 +110,13 @@ func (a *app) publish() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
-				a.Printf("Published %s.\n", packref.Ref{Scope: scopeOf(q.GetCluster()), Name: r.GetPack(), Version: r.GetVersion()})
-				return nil
-			})
+			return a.Report(r, "Published %s.", packref.Ref{Scope: scopeOf(q.GetCluster()), Name: r.GetPack(), Version: r.GetVersion()})
 		})
 	cmd.Flags().BoolVar(&q.Cluster, "cluster", false, "publish to all projects; needs the capability cluster-write")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) withdraw() *cobra.Command {
-	var o cli.Output
 	var yes bool
 	q := &berthv1.WithdrawPackRequest{}
 	cmd := a.Leaf("withdraw PACK@VERSION", "Remove a published version from the catalogue",
@@ -147,16 +139,12 @@ func (a *app) withdraw() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
-				a.Printf("Withdrew %s.\n", ref)
-				return nil
-			})
+			return a.Report(r, "Withdrew %s.", ref)
 		})
 	cmd.Flags().BoolVar(&q.Cluster, "cluster", false, "withdraw a version that was published to all projects")
 	cmd.Flags().StringVar(&q.Reason, "reason", "", "`text` that the version's installations show")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func newerCell(u *berthv1.PackUpdates) string {

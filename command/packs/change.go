@@ -23,7 +23,6 @@ import (
 type change struct {
 	*app
 	q       *berthv1.ChangePackRequest
-	out     cli.Output
 	source  sourceFlags
 	values  valueFlags
 	secrets []string
@@ -42,7 +41,7 @@ func (a *app) newChange(operation, use, short, long string, prepare func(context
 		}
 		return c.execute(ctx)
 	})
-	cmd.Flags().BoolVar(&c.out.JSON, "json", false, "print each step as JSON")
+	cmd.Flags().BoolVar(&c.Output.JSON, "json", false, "print each step as JSON")
 	if !strings.HasPrefix(use, "diff") {
 		cmd.Flags().BoolVar(&c.q.DryRun, "dry-run", false, "validate and show the changes, but write nothing")
 		cmd.Flags().DurationVar(&c.wait, "wait", 15*time.Minute, "how long to wait for the objects; 0 does not wait")
@@ -109,7 +108,7 @@ func (c *change) execute(ctx context.Context) error {
 	switch {
 	case err != nil && ctx.Err() != nil && !c.q.GetDryRun():
 		c.Note("Interrupted. Repeat the command to continue; a rollout that has started keeps running.")
-	case err != nil || !c.q.GetDryRun() || c.out.JSON:
+	case err != nil || !c.q.GetDryRun() || c.Output.JSON:
 	case c.planned:
 		c.Printf("Dry run: nothing was written.\n")
 	default:
@@ -145,7 +144,7 @@ func follow(stream grpc.ServerStreamingClient[berthv1.PackProgress], each func(*
 }
 
 func (c *change) print(p *berthv1.PackProgress) error {
-	return c.Show(&c.out, p, func() error {
+	return c.Show(p, func() error {
 		switch p.GetStep() {
 		case "warning":
 			c.Warn([]string{strings.TrimPrefix(p.GetObject()+": "+p.GetMessage(), ": ")})

@@ -10,24 +10,20 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) list() *cobra.Command {
-	var o cli.Output
 	q := &berthv1.ListPacksRequest{}
-	cmd := a.Leaf("list", "List installations", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List installations", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		r, err := c.Packs.ListPacks(ctx, q)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, r.GetPacks(), func() error {
+		return cli.ShowList(a.App, r.GetPacks(), func() error {
 			if len(r.GetPacks()) == 0 {
 				a.Printf("No packs are installed. List the available ones with: berth pack catalogue\n")
 				return nil
@@ -42,8 +38,7 @@ func (a *app) list() *cobra.Command {
 		})
 	})
 	cmd.Flags().BoolVar(&q.All, "all", false, "include uninstalled packs whose data is kept")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) getPack(ctx context.Context, name string) (*berthv1.PackStatus, error) {
@@ -55,16 +50,14 @@ func (a *app) getPack(ctx context.Context, name string) (*berthv1.PackStatus, er
 }
 
 func (a *app) status() *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("status NAME", "Show an installation's values, objects and notes", "", func(ctx context.Context, args []string) error {
 		s, err := a.getPack(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, s, func() error { return a.printStatus(s) })
+		return a.Show(s, func() error { return a.printStatus(s) })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printStatus(s *berthv1.PackStatus) error {
@@ -100,13 +93,12 @@ func (a *app) printStatus(s *berthv1.PackStatus) error {
 }
 
 func (a *app) history() *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("history NAME", "List an installation's revisions", "The latest 10 are kept.", func(ctx context.Context, args []string) error {
 		s, err := a.getPack(ctx, args[0])
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, s.GetHistory(), func() error {
+		return cli.ShowList(a.App, s.GetHistory(), func() error {
 			t := ui.NewTable(ui.Column{Title: "REVISION"}, ui.Column{Title: "OPERATION"}, ui.Column{Title: "VERSION"}, ui.Column{Title: "RESULT"}, ui.Column{Title: "TIME", Drop: 3},
 				ui.Column{Title: "USER", Drop: 2}, ui.Column{Title: "SOURCE", Drop: 1, Shrink: 12}, ui.Column{Title: "NOTE", Shrink: 12})
 			for _, r := range s.GetHistory() {
@@ -115,8 +107,7 @@ func (a *app) history() *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) run() *cobra.Command {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/core/apply"
@@ -12,19 +13,14 @@ import (
 )
 
 func namespaceDelete(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("delete NAME", "Delete an empty namespace and list what remains",
+	cmd := a.Remote("delete NAME", "Delete an empty namespace and list what remains",
 		"Tokens, policies and resources that name the namespace lose their effect on it. A new namespace of the same name inherits no access and no data.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Namespaces.DeleteNamespace(ctx, &berthv1.DeleteNamespaceRequest{Name: args[0]})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
+			return a.Show(r, func() error {
 				a.Printf("Deleted namespace %s.\n", args[0])
 				if len(r.GetRemnants()) > 0 {
 					a.Printf("\nThese remain:\n")
@@ -35,9 +31,8 @@ func namespaceDelete(a *cli.App) *cobra.Command {
 				return nil
 			})
 		})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // NoteRemnants lists what outlives an object that `berth delete` or `berth apply` has deleted.
@@ -56,13 +51,9 @@ func describeRemnant(r *berthv1.NamespaceRemnant) string {
 }
 
 func namespaceAllowGroup(a *cli.App) *cobra.Command {
-	return a.Leaf("allow-group NAME GROUP", "Grant an OIDC group its roles in a re-created namespace",
+	return a.Remote("allow-group NAME GROUP", "Grant an OIDC group its roles in a re-created namespace",
 		"Deleting a namespace suspends the roles and policies in auth.oidc.groups that name it. This command applies a group's roles to the new namespace, from the next login.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if _, err := c.Auth.AllowGroup(ctx, &berthv1.AllowGroupRequest{Name: args[0], Group: args[1]}); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -23,20 +24,16 @@ func allNamespaces(ctx context.Context, a *cli.App) ([]*berthv1.Namespace, error
 	if err != nil {
 		return nil, err
 	}
-	return cli.Collect(func(token string) ([]*berthv1.Namespace, string, error) {
-		r, err := c.Namespaces.ListNamespaces(ctx, &berthv1.ListNamespacesRequest{PageToken: token})
-		return r.GetNamespaces(), r.GetNextPageToken(), err
-	})
+	return client.All(ctx, c.Namespaces.ListNamespaces, &berthv1.ListNamespacesRequest{}, (*berthv1.ListNamespacesResponse).GetNamespaces)
 }
 
 func namespaceList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("list", "List namespaces", "", func(ctx context.Context, _ []string) error {
 		list, err := allNamespaces(ctx, a)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			t := ui.NewTable(ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "DESCRIPTION", Shrink: 11})
 			for _, n := range list {
 				t.Add(n.GetName(), n.GetDescription())
@@ -44,22 +41,16 @@ func namespaceList(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func namespaceStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status NAME", "Show a namespace and its quota usage", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status NAME", "Show a namespace and its quota usage", "", func(ctx context.Context, c *client.Client, args []string) error {
 		n, err := c.Namespaces.GetNamespace(ctx, &berthv1.GetNamespaceRequest{Name: args[0]})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, n, func() error {
+		return a.Show(n, func() error {
 			a.Printf("%s", a.Paint(ui.Bold, n.GetName()))
 			if n.GetDescription() != "" {
 				a.Printf("  %s", ui.OneLine(n.GetDescription()))
@@ -88,13 +79,11 @@ func namespaceStatus(a *cli.App) *cobra.Command {
 			return printQuota(a, usage)
 		})
 	})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func namespaceApply(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var f namespaceFlags
 	cmd := a.Leaf("apply NAME", "Create or update a namespace", "Only the settings that you specify are changed. To remove a metadata key, use -meta key=.\n"+quotaHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -131,7 +120,7 @@ func namespaceApply(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, n, func() error { a.Printf("Applied namespace %s.\n", n.GetName()); return nil })
+		return a.Report(n, "Applied namespace %s.", n.GetName())
 	}
 	cmd.Flags().StringVar(&f.description, "description", "", "`text` that describes the namespace")
 	cmd.Flags().StringArrayVar(&f.meta, "meta", nil, "metadata as `key=value`; repeatable")
@@ -141,9 +130,8 @@ func namespaceApply(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all limits")
 	cmd.Flags().Uint32Var(&f.weight, "weight", 1, "fair-share weight, a `number` up to 10000")
 	cmd.Flags().BoolVar(&f.borrow, "borrow", false, "allow the namespace to use the idle quota of other namespaces until they reclaim it; -borrow=false disables this")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // namespaceFlags are the flags of `namespace apply`.

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/security/tenancy"
@@ -54,13 +55,12 @@ func members(ctx context.Context, a *cli.App, kind string) (members []*berthv1.P
 func kindText(kind string) string { return strings.ReplaceAll(kind, "_", " ") }
 
 func memberList(a *cli.App, short, kind string) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("list", short, "", func(ctx context.Context, _ []string) error {
 		members, err := members(ctx, a, kind)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, members, func() error {
+		return cli.ShowList(a, members, func() error {
 			if len(members) == 0 {
 				a.Note("Project %s has none.", currentProject(a))
 				return nil
@@ -76,19 +76,13 @@ func memberList(a *cli.App, short, kind string) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func memberAdd(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var group bool
 	q := &berthv1.SetProjectMemberRequest{}
-	cmd := a.Leaf("add NAME", "Add a user or a group, or change a member's role", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("add NAME", "Add a user or a group, or change a member's role", "", func(ctx context.Context, c *client.Client, args []string) error {
 		if q.User = args[0]; group {
 			q.User, q.Group = "", args[0]
 		}
@@ -96,7 +90,7 @@ func memberAdd(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error { printMember(a, currentProject(a), r); return nil })
+		return a.Show(r, func() error { printMember(a, currentProject(a), r); return nil })
 	})
 	cmd.Example = "  berth project member add bob -invite\n  berth project member add auditors -group -role viewer"
 	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: owner, developer or viewer (default: the member's, or developer)")
@@ -104,8 +98,7 @@ func memberAdd(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&group, "group", false, "NAME is a group of users")
 	cmd.Flags().BoolVar(&q.Invite, "invite", false, "create the user if there is none of this name, or replace an invitation that was not accepted")
 	cmd.MarkFlagsMutuallyExclusive("group", "invite")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printMember(a *cli.App, project string, r *berthv1.SetProjectMemberResponse) {
@@ -152,20 +145,15 @@ func removeMember(ctx context.Context, a *cli.App, kind, name string) error {
 }
 
 func serviceAccountIssue(a *cli.App, use, short string, replace bool) *cobra.Command {
-	var o cli.Output
 	var ttl time.Duration
 	q := &berthv1.CreateServiceAccountRequest{Replace: replace}
-	cmd := a.Leaf(use, short, "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote(use, short, "", func(ctx context.Context, c *client.Client, args []string) error {
 		q.Name, q.Ttl = args[0], durationpb.New(ttl)
 		issued, err := c.Projects.CreateServiceAccount(ctx, q)
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, issued, func() error {
+		return a.Show(issued, func() error {
 			a.Note("The token of %s expires %s. It is shown only once.", issued.GetToken().GetName(), issued.GetToken().EndTime().Local().Format(expiryLayout))
 			a.Printf("%s\n", issued.GetSecret())
 			return nil
@@ -173,6 +161,5 @@ func serviceAccountIssue(a *cli.App, use, short string, replace bool) *cobra.Com
 	})
 	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: developer or viewer (default: the account's, or developer)")
 	cmd.Flags().DurationVar(&ttl, "ttl", 90*24*time.Hour, "lifetime of the token")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/workload/workloadkind"
@@ -32,7 +33,6 @@ var quotaFlags = [][2]string{
 }
 
 func projectCreate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var cmd *cobra.Command
 	q := &berthv1.CreateProjectRequest{Quota: &berthv1.Quota{}}
 	cmd = a.Leaf("create NAME", "Create a project from a template, and invite its owner",
@@ -60,7 +60,7 @@ func projectCreate(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error { printCreatedProject(a, r); return nil })
+			return a.Show(r, func() error { printCreatedProject(a, r); return nil })
 		})
 	cmd.Example = "  berth project create shop -owner alice -cpu 64 -memory 256GiB -storage 2TiB"
 	cmd.Flags().StringVar(&q.Owner, "owner", "", "`user` who owns the project; a new one is invited")
@@ -72,8 +72,7 @@ func projectCreate(a *cli.App) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
 	cmd.MarkFlagsMutuallyExclusive("owner", "owner-group")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printCreatedProject(a *cli.App, r *berthv1.CreateProjectResponse) {
@@ -110,14 +109,13 @@ func printCreatedProject(a *cli.App, r *berthv1.CreateProjectResponse) {
 }
 
 func projectList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("list", "List the projects that you can see", "", func(ctx context.Context, _ []string) error {
 		list, err := allNamespaces(ctx, a)
 		if err != nil {
 			return err
 		}
 		list = slices.DeleteFunc(list, func(n *berthv1.Namespace) bool { return n.GetTemplate() == "" && len(n.GetMembers()) == 0 })
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			if len(list) == 0 {
 				a.Note("No projects. An operator creates one with: berth project create NAME -owner USER")
 				return nil
@@ -129,25 +127,19 @@ func projectList(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func currentProject(a *cli.App) string { return cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default") }
 
 func projectStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status [NAME]", "Show a project's quota and use, and the defaults of its workloads", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status [NAME]", "Show a project's quota and use, and the defaults of its workloads", "", func(ctx context.Context, c *client.Client, args []string) error {
 		name := cmp.Or(strings.Join(args, ""), currentProject(a))
 		usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: name})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, usage, func() error {
+		return a.Show(usage, func() error {
 			kind := workloadkind.WorkloadDefaults
 			r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: name, Name: kind.FixedName})
 			if err != nil && !problem.Is(err, problem.NotFound) {
@@ -164,9 +156,8 @@ func projectStatus(a *cli.App) *cobra.Command {
 			return printQuota(a, usage)
 		})
 	})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func projectUse(a *cli.App) *cobra.Command {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -24,21 +25,13 @@ func VarCommands(a *cli.App) *cobra.Command {
 }
 
 func varList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var prefix string
-	cmd := a.Leaf("list", "List variables", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List variables", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		list, err := client.All(ctx, c.Variables.ListVariables, &berthv1.ListVariablesRequest{Prefix: prefix}, (*berthv1.ListVariablesResponse).GetVariables)
 		if err != nil {
 			return err
 		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Variable, string, error) {
-			r, err := c.Variables.ListVariables(ctx, &berthv1.ListVariablesRequest{PageToken: token, Prefix: prefix})
-			return r.GetVariables(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			t := ui.NewTable(ui.Column{Title: "VARIABLE", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "KEYS", Shrink: 10}, ui.Column{Title: "CHANGED", Drop: 1})
 			for _, v := range list {
 				t.Add(v.GetName(), v.GetNamespace(), strings.Join(cli.SortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime(), time.Now()))
@@ -47,18 +40,12 @@ func varList(a *cli.App) *cobra.Command {
 		})
 	})
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func varGet(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var key string
-	cmd := a.Leaf("get NAME", "Show a variable", "With -key, prints only that value, unmodified.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("get NAME", "Show a variable", "With -key, prints only that value, unmodified.", func(ctx context.Context, c *client.Client, args []string) error {
 		v, err := c.Variables.GetVariable(ctx, &berthv1.GetVariableRequest{Name: args[0]})
 		if err != nil {
 			return err
@@ -71,7 +58,7 @@ func varGet(a *cli.App) *cobra.Command {
 			a.Printf("%s", value)
 			return nil
 		}
-		return a.Show(&o, v, func() error {
+		return a.Show(v, func() error {
 			a.Printf("%s  revision %d  changed %s\n", a.Paint(ui.Bold, v.GetName()), v.GetModifyRevision(), ui.Ago(v.GetModifyTime(), time.Now()))
 			for _, k := range cli.SortedKeys(v.GetItems()) {
 				a.Printf("%s = %s\n", k, ui.OneLine(v.GetItems()[k]))
@@ -80,12 +67,10 @@ func varGet(a *cli.App) *cobra.Command {
 		})
 	})
 	cmd.Flags().StringVar(&key, "key", "", "print only the value of this `key`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func varPut(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var check checkRevision
 	var force bool
 	cmd := a.Leaf("put NAME KEY=VALUE...", "Create or replace a variable",
@@ -111,15 +96,11 @@ func varPut(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, v, func() error {
-			a.Printf("Wrote variable %s (revision %d).\n", v.GetName(), v.GetModifyRevision())
-			return nil
-		})
+		return a.Report(v, "Wrote variable %s (revision %d).", v.GetName(), v.GetModifyRevision())
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "also replace the password of a backup target, whose backups then cannot be read")
 	check.register(cmd)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func parseItems(a *cli.App, pairs []string) (map[string]string, error) {

@@ -18,17 +18,17 @@ import (
 )
 
 // TargetAction performs a backup command on a whole target. target may be empty.
-type TargetAction func(ctx context.Context, a *cli.App, c *client.Client, target string, o *cli.Output) error
+type TargetAction func(ctx context.Context, a *cli.App, c *client.Client, target string) error
 
 // ListStoredBackups lists the backups at a target, or at all targets if target is empty.
-func ListStoredBackups(ctx context.Context, a *cli.App, c *client.Client, target string, o *cli.Output) error {
+func ListStoredBackups(ctx context.Context, a *cli.App, c *client.Client, target string) error {
 	namespace := cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "*")
 	r, err := c.Backups.ListStoredBackups(ctx, &berthv1.ListStoredBackupsRequest{Target: target, Namespace: namespace})
 	if err != nil {
 		return err
 	}
 	a.Warn(r.GetWarnings())
-	return cli.ShowList(a, o, r.GetBackups(), func() error {
+	return cli.ShowList(a, r.GetBackups(), func() error {
 		if len(r.GetBackups()) == 0 {
 			a.Printf("No backups found. Create one with: berth backup create SOURCE\n")
 			return nil
@@ -111,29 +111,21 @@ func shortOwner(owner string) string {
 }
 
 // VerifyBackupTarget reads and checks all data at a target.
-func VerifyBackupTarget(ctx context.Context, a *cli.App, c *client.Client, target string, o *cli.Output) error {
+func VerifyBackupTarget(ctx context.Context, a *cli.App, c *client.Client, target string) error {
 	status, err := c.Backups.VerifyBackupTarget(ctx, &berthv1.VerifyBackupTargetRequest{Target: target})
 	if err != nil {
 		return err
 	}
-	return a.Show(o, status, func() error {
-		a.Printf("Verified all data at backup target %s.\n", cmp.Or(target, "default"))
-		return nil
-	})
+	return a.Report(status, "Verified all data at backup target %s.", cmp.Or(target, "default"))
 }
 
 // BackupAdopt returns `berth backup adopt`.
 func BackupAdopt(a *cli.App) *cobra.Command {
-	var o cli.Output
 	q := &berthv1.AdoptBackupsRequest{}
-	cmd := a.Leaf("adopt [OWNER]", "Transfer the backups of another cluster or of a deleted namespace to a namespace",
+	cmd := a.Remote("adopt [OWNER]", "Transfer the backups of another cluster or of a deleted namespace to a namespace",
 		"A namespace can restore only its own backups. This adds those of a namesake, for volumes and VMs. `berth backup list` shows the owners. OWNER may be omitted if there is only one. "+
 			"With -n '*' and the ID of a cluster as OWNER, every namespace adopts its namesake's backups from that cluster.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if len(args) > 0 {
 				q.Owner = args[0]
 			}
@@ -141,14 +133,13 @@ func BackupAdopt(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, adopted, func() error {
+			return cli.ShowList(a, adopted, func() error {
 				a.Printf("Adopted %s.\n", ui.Count(len(adopted), "backup"))
 				return a.Table(storedBackupTable(adopted))
 			})
 		})
 	cmd.Flags().StringVar(&q.Target, "target", "default", "backup_target `resource`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // adoptBackups adopts an owner's backups in the client's namespace, or for "*" in each namespace that has some.

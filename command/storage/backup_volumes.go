@@ -20,19 +20,19 @@ import (
 )
 
 // RestoreBackupDisk creates a volume from one disk of a VM's backup. cmd has the flags -to and -pool.
-func RestoreBackupDisk(ctx context.Context, a *cli.App, c *client.Client, cmd *cobra.Command, ref *berthv1.BackupRef, disk string, o *cli.Output) error {
+func RestoreBackupDisk(ctx context.Context, a *cli.App, c *client.Client, cmd *cobra.Command, ref *berthv1.BackupRef, disk string) error {
 	name := cmd.Flag("to").Value.String()
 	if name == "" || cmd.Flags().Changed("job") {
 		return cli.UsageError(cmd, "-disk needs -to, and excludes -job")
 	}
-	f := progress.New(a, o)
+	f := progress.New(a)
 	err := f.Follow(c.Backups.RestoreBackupVolumes(ctx, &berthv1.RestoreBackupVolumesRequest{
 		Backup: ref, Volumes: map[string]string{disk: name}, Pool: cmd.Flag("pool").Value.String(), Node: ref.GetNode(), Unscheduled: true,
 	}))
 	if err != nil {
 		return err
 	}
-	return a.Show(o, f.Backup, func() error {
+	return a.Show(f.Backup, func() error {
 		a.Printf("Restored disk %s of backup %s as volume %s. To read its files, add it to a VM's config:\n", disk, f.Backup.GetId(), name)
 		a.Printf("  disk \"recovery\" {\n    volume    = %q\n    read_only = true\n  }\n", name)
 		return nil
@@ -40,7 +40,7 @@ func RestoreBackupDisk(ctx context.Context, a *cli.App, c *client.Client, cmd *c
 }
 
 // RestoreLostVolumes creates the volumes in a backup under their original names, except those that exist.
-func RestoreLostVolumes(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.BackupRef, b *berthv1.Backup, o *cli.Output) error {
+func RestoreLostVolumes(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.BackupRef, b *berthv1.Backup) error {
 	q, g := &berthv1.RestoreBackupVolumesRequest{Backup: ref, Volumes: map[string]string{}}, b.GetJob().GroupNamed(b.GetGroup())
 	for _, d := range g.TaskNamed(b.GetTask()).VMVolumes() {
 		f := b.VolumeDisk(d.Name)
@@ -69,7 +69,7 @@ func RestoreLostVolumes(ctx context.Context, a *cli.App, c *client.Client, ref *
 	if len(q.GetVolumes()) == 0 && q.GetStateVolume() == "" {
 		return nil
 	}
-	return progress.New(a, o).Follow(c.Backups.RestoreBackupVolumes(ctx, q))
+	return progress.New(a).Follow(c.Backups.RestoreBackupVolumes(ctx, q))
 }
 
 // FormatBackupScope describes what the backups of a group's VMs include, and names the volumes that they do not.

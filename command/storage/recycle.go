@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/workload/follow"
@@ -21,28 +22,20 @@ func RecycleCommands(a *cli.App) *cobra.Command {
 }
 
 func recycleList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var disks bool
-	cmd := a.Leaf("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, c *client.Client, _ []string) error {
 		bin, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
 		if err != nil {
 			return err
 		}
 		if disks {
-			return cli.ShowList(a, &o, bin.GetDisks(), func() error { return printDisks(a, bin.GetDisks()) })
+			return cli.ShowList(a, bin.GetDisks(), func() error { return printDisks(a, bin.GetDisks()) })
 		}
-		jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
-			r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Filter: "disks != 0"})
-			return r.GetJobs(), r.GetNextPageToken(), err
-		})
+		jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Filter: "disks != 0"}, (*berthv1.ListJobsResponse).GetJobs)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, jobs, func() error {
+		return cli.ShowList(a, jobs, func() error {
 			if len(bin.GetDisks())+len(jobs) == 0 {
 				a.Printf("The recycle bin is empty.\n")
 				return nil
@@ -66,25 +59,19 @@ func recycleList(a *cli.App) *cobra.Command {
 		})
 	})
 	cmd.Flags().BoolVar(&disks, "disks", false, "list only the disks")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func recycleRestore(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var w follow.WatchFlags
 	var to string
-	cmd := a.Leaf("restore JOB|ID", "Restore a stopped job or a retained disk",
+	cmd := a.Remote("restore JOB|ID", "Restore a stopped job or a retained disk",
 		"With JOB, runs the job's last version again, with its disks.\n"+
 			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The instance's current data is moved to the recycle bin.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 			if problem.Is(err, problem.NotFound) || to != "" {
-				return restoreDisk(ctx, a, c, &o, args[0], to)
+				return restoreDisk(ctx, a, c, args[0], to)
 			}
 			if err != nil {
 				return err
@@ -97,22 +84,17 @@ func recycleRestore(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return follow.Version(ctx, a, c, args[0], r, &o, &w)
+			return follow.Version(ctx, a, c, args[0], r, &w)
 		})
 	cmd.Flags().StringVar(&to, "to", "", "restore the disk to the instance of this `allocation` instead of its original instance")
 	w.Register(cmd)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func recycleDelete(a *cli.App) *cobra.Command {
 	var yes bool
-	cmd := a.Leaf("delete JOB|ID", "Delete a retained disk, or a stopped job with all its disks", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("delete JOB|ID", "Delete a retained disk, or a stopped job with all its disks", "", func(ctx context.Context, c *client.Client, args []string) error {
 		job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 		if problem.Is(err, problem.NotFound) {
 			return deleteDisks(ctx, a, c, args[0], yes)

@@ -35,7 +35,7 @@ func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) error {
 	return a.Table(t)
 }
 
-func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, id, to string) error {
+func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
 	warnReplacedByEntry(ctx, a, c, id, to)
@@ -49,7 +49,7 @@ func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, o *cli.Outpu
 	if err != nil {
 		return err
 	}
-	return a.Show(o, r, func() error {
+	return a.Show(r, func() error {
 		if r.GetVolume() != "" {
 			a.Printf("Restored volume %s.\n", r.GetVolume())
 			return nil
@@ -99,14 +99,10 @@ func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string,
 // AllocStartEmpty returns `berth alloc start-empty`.
 func AllocStartEmpty(a *cli.App) *cobra.Command {
 	var yes bool
-	cmd := a.Leaf("start-empty ALLOC", "Start an allocation without the disks it is waiting for",
+	cmd := a.Remote("start-empty ALLOC", "Start an allocation without the disks it is waiting for",
 		"Use this when the node that has the disks will not return soon. If it does return, the old disks go to the recycle bin. "+
 			"If only the file of one disk was lost, that disk is created again and the others are kept.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			WarnAllocDisks(ctx, a, c, args[0], "", "abandons")
 			if err := a.Confirm(yes, "Start allocation %s with empty disks?", args[0]); err != nil {
 				return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -19,11 +20,7 @@ const lateBackup = time.Hour
 
 // volumeLeaf returns a command whose call may copy a whole volume.
 func volumeLeaf(a *cli.App, use, short, long string, do func(context.Context, berthv1.VolumeServiceClient, *berthv1.VolumeRef) error) *cobra.Command {
-	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		ctx, cancel := context.WithTimeout(ctx, VolumeTimeout)
 		defer cancel()
 		return do(ctx, c.Volumes, &berthv1.VolumeRef{Name: args[0], Item: strings.Join(args[1:], "")})
@@ -31,7 +28,6 @@ func volumeLeaf(a *cli.App, use, short, long string, do func(context.Context, be
 }
 
 func volumeSnapshotCommands(a *cli.App) *cobra.Command {
-	var created, listed cli.Output
 	var yes bool
 	create := volumeLeaf(a, "create VOLUME [NAME]", "Take a snapshot of a volume",
 		"A mounted filesystem is frozen meanwhile. A shared volume is not: except on CephFS and CSI, its snapshot is a copy of files that may be changing. The default name is the time.",
@@ -40,15 +36,14 @@ func volumeSnapshotCommands(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&created, s, func() error { a.Printf("Created snapshot %s of volume %s.\n", s.GetName(), ref.GetName()); return nil })
+			return a.Report(s, "Created snapshot %s of volume %s.", s.GetName(), ref.GetName())
 		})
-	created.Register(create)
 	list := volumeLeaf(a, "list VOLUME", "List the snapshots of a volume", "", func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
 		v, err := c.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &listed, v.GetState().GetSnapshots(), func() error {
+		return cli.ShowList(a, v.GetState().GetSnapshots(), func() error {
 			if len(v.GetState().GetSnapshots()) == 0 {
 				a.Note("Volume %s has no snapshots.", v.GetName())
 				return nil
@@ -56,7 +51,6 @@ func volumeSnapshotCommands(a *cli.App) *cobra.Command {
 			return printVolumeSnapshots(a, v)
 		})
 	})
-	listed.Register(list)
 	revert := volumeLeaf(a, "revert VOLUME NAME", "Replace the content of an unused volume with a snapshot", "",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) (err error) {
 			if err = a.Confirm(yes, "Discard all changes to volume %s since snapshot %s?", ref.GetName(), ref.GetItem()); err != nil {
@@ -74,11 +68,10 @@ func volumeSnapshotCommands(a *cli.App) *cobra.Command {
 		}
 		return err
 	})
-	return a.Group("snapshot", "Manage the snapshots of a volume in a pool", "To read a snapshot, clone it: berth volume create -clone VOLUME@SNAPSHOT NAME", create, list, revert, remove)
+	return a.Group("snapshot", "Manage the snapshots of a volume in a pool", "To read a snapshot, clone it: berth volume create -clone VOLUME@SNAPSHOT NAME", a.WithOutput(create), a.WithOutput(list), revert, remove)
 }
 
 func volumeRestore(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := volumeLeaf(a, "restore NAME [NEW_NAME]", "Take a deleted volume out of the recycle bin",
 		"Pass a new name if another volume has taken the old one. To restore a backup, use `berth backup restore`.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
@@ -86,10 +79,9 @@ func volumeRestore(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, v, func() error { a.Printf("Restored volume %s.\n", v.GetName()); return nil })
+			return a.Report(v, "Restored volume %s.", v.GetName())
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func optionalMiB(n uint64) string {
@@ -100,17 +92,12 @@ func optionalMiB(n uint64) string {
 }
 
 func volumePools(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("pools [NAME]", "List storage pools with their capacity, usage and health", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("pools [NAME]", "List storage pools with their capacity, usage and health", "", func(ctx context.Context, c *client.Client, args []string) error {
 		r, err := c.Volumes.ListPools(ctx, &berthv1.ListPoolsRequest{Name: strings.Join(args, "")})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, r.GetPools(), func() error {
+		return cli.ShowList(a, r.GetPools(), func() error {
 			if len(r.GetPools()) == 0 {
 				a.Note("No storage pools found. Each node has the pool local; declare others with berth apply.")
 				return nil
@@ -138,8 +125,7 @@ func volumePools(a *cli.App) *cobra.Command {
 			return err
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // printPoolVolume prints the lines of `volume status` that only a volume in a pool has.

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
@@ -100,7 +101,7 @@ func VolumePlace(v *berthv1.Volume) string {
 }
 
 // changeVolume edits the settings of a volume in a pool, moves it if node is set, and prints the result.
-func changeVolume(ctx context.Context, a *cli.App, o *cli.Output, name, node string, edit func(*berthv1.VolumeSpec) error) error {
+func changeVolume(ctx context.Context, a *cli.App, name, node string, edit func(*berthv1.VolumeSpec) error) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -119,41 +120,33 @@ func changeVolume(ctx context.Context, a *cli.App, o *cli.Output, name, node str
 	if err != nil {
 		return err
 	}
-	return a.Show(o, v, func() error {
-		a.Printf("Volume %s has %s in %s.\n", name, ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
-		return nil
-	})
+	return a.Report(v, "Volume %s has %s in %s.", name, ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
 }
 
 func volumeUpdate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var f volumeFlags
 	var cmd *cobra.Command
 	cmd = a.Leaf("update NAME", "Change the size, limits or schedules of a volume in a pool", "Only the settings that you specify are changed. The volume may be in use.",
 		func(ctx context.Context, args []string) error {
-			return changeVolume(ctx, a, &o, args[0], "", func(spec *berthv1.VolumeSpec) error { return f.apply(cmd, spec) })
+			return changeVolume(ctx, a, args[0], "", func(spec *berthv1.VolumeSpec) error { return f.apply(cmd, spec) })
 		})
 	f.register(cmd)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func volumeResize(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("resize NAME SIZE", "Grow a volume in a pool", "The volume may be in use. It cannot shrink.", func(ctx context.Context, args []string) error {
-		return changeVolume(ctx, a, &o, args[0], "", func(spec *berthv1.VolumeSpec) (err error) {
+		return changeVolume(ctx, a, args[0], "", func(spec *berthv1.VolumeSpec) (err error) {
 			if spec.SizeMib, err = ParseMiB("SIZE", args[1]); err == nil && spec.GetSizeMib() == 0 {
 				err = problem.New(problem.Invalid, "SIZE", "a volume cannot shrink")
 			}
 			return err
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func volumeMove(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var pool, node string
 	var cmd *cobra.Command
 	cmd = a.Leaf("move NAME", "Move a volume to another pool or node",
@@ -162,32 +155,25 @@ func volumeMove(a *cli.App) *cobra.Command {
 			if pool+node == "" {
 				return cli.UsageError(cmd, "specify -pool, -node or both")
 			}
-			return changeVolume(ctx, a, &o, args[0], node, func(spec *berthv1.VolumeSpec) error { spec.Pool = cmp.Or(pool, spec.GetPool()); return nil })
+			return changeVolume(ctx, a, args[0], node, func(spec *berthv1.VolumeSpec) error { spec.Pool = cmp.Or(pool, spec.GetPool()); return nil })
 		})
 	cmd.Flags().StringVar(&pool, "pool", "", "`name` of the new storage pool")
 	cmd.Flags().StringVar(&node, "node", "", "name or ID of the new `node`, for a local pool")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func volumeRename(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var node string
-	cmd := a.Leaf("rename NAME NEW_NAME", "Rename a volume",
+	cmd := a.Remote("rename NAME NEW_NAME", "Rename a volume",
 		"Stop the jobs that use the volume first. Its data, snapshots and backups stay with it. Jobs, packs and files for berth apply keep the old name until you change them.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Volumes.RenameVolume(ctx, &berthv1.RenameVolumeRequest{Name: args[0], NewName: args[1], Node: node})
 			if err != nil {
 				return err
 			}
 			a.Warn(r.GetWarnings())
-			return a.Show(&o, r.GetVolume(), func() error { a.Printf("Renamed volume %s to %s.\n", args[0], r.GetVolume().GetName()); return nil })
+			return a.Show(r.GetVolume(), func() error { a.Printf("Renamed volume %s to %s.\n", args[0], r.GetVolume().GetName()); return nil })
 		})
 	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

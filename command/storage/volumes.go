@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -27,16 +28,11 @@ func VolumeCommands(a *cli.App) *cobra.Command {
 }
 
 func volumeCreate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var q berthv1.CreateVolumeRequest
 	var f volumeFlags
 	var cmd *cobra.Command
 	spec := &berthv1.VolumeSpec{}
-	cmd = a.Leaf("create NAME", "Create a volume", "With a size or initial content, the volume is created in a storage pool. Otherwise it is an unlimited directory on a node.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd = a.Remote("create NAME", "Create a volume", "With a size or initial content, the volume is created in a storage pool. Otherwise it is an unlimited directory on a node.", func(ctx context.Context, c *client.Client, args []string) error {
 		if err := f.apply(cmd, spec); err != nil {
 			return err
 		}
@@ -53,7 +49,7 @@ func volumeCreate(a *cli.App) *cobra.Command {
 		if warning := v.GetState().GetSizeWarning(); warning != "" {
 			a.Warn([]string{warning})
 		}
-		return a.Show(&o, v, func() error {
+		return a.Show(v, func() error {
 			if v.GetSpec() != nil {
 				verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
 				a.Printf("%s volume %s with %s in %s.\n", verb, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
@@ -76,26 +72,17 @@ func volumeCreate(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&spec.Restore, "from-backup", "", "restore this `backup`: VOLUME for the newest, or VOLUME@BACKUP")
 	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record, or the directory of this name that a deleted namespace has left")
 	f.register(cmd)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func volumeList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var prefix string
-	cmd := a.Leaf("list", "List named volumes and host volumes", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List named volumes and host volumes", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		list, err := client.All(ctx, c.Volumes.ListVolumes, &berthv1.ListVolumesRequest{Prefix: prefix}, (*berthv1.ListVolumesResponse).GetVolumes)
 		if err != nil {
 			return err
 		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Volume, string, error) {
-			r, err := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{PageToken: token, Prefix: prefix})
-			return r.GetVolumes(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			if len(list) == 0 {
 				a.Note("No volumes found. Create one with: berth volume create NAME")
 				return nil
@@ -104,8 +91,7 @@ func volumeList(a *cli.App) *cobra.Command {
 		})
 	})
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // printVolumes prints a table, which has columns for pools only if a volume is in one.
@@ -146,22 +132,16 @@ func printVolumes(a *cli.App, list []*berthv1.Volume) error {
 }
 
 func volumeStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var node string
-	cmd := a.Leaf("status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, c *client.Client, args []string) error {
 		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: node})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, v, func() error { return printVolume(a, v) })
+		return a.Show(v, func() error { return printVolume(a, v) })
 	})
 	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printVolume(a *cli.App, v *berthv1.Volume) error {
@@ -208,11 +188,7 @@ func printVolume(a *cli.App, v *berthv1.Volume) error {
 func volumeDelete(a *cli.App) *cobra.Command {
 	var q berthv1.DeleteVolumeRequest
 	var yes bool
-	cmd := a.Leaf("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume. A volume in a pool goes to the recycle bin for 7 days.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume. A volume in a pool goes to the recycle bin for 7 days.", func(ctx context.Context, c *client.Client, args []string) error {
 		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: q.GetNode()})
 		if err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/traffic/traffickind"
@@ -23,12 +24,7 @@ func CertificateCommands(a *cli.App) *cobra.Command {
 }
 
 func certificateList(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List certificates with their expiry and problems", "With -json, prints the load balancers that have certificates.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List certificates with their expiry and problems", "With -json, prints the load balancers that have certificates.", func(ctx context.Context, c *client.Client, _ []string) error {
 		list, err := cli.Collect(func(token string) (page []*berthv1.Resource, _ string, _ error) {
 			resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: traffickind.LoadBalancer.Name, PageToken: token})
 			for _, r := range resp.GetResources() {
@@ -41,10 +37,9 @@ func certificateList(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, list, func() error { return printCertificates(a, list) })
+		return cli.ShowList(a, list, func() error { return printCertificates(a, list) })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printCertificates(a *cli.App, balancers []*berthv1.Resource) error {
@@ -79,13 +74,9 @@ func printCertificates(a *cli.App, balancers []*berthv1.Resource) error {
 }
 
 func certificateCA(a *cli.App) *cobra.Command {
-	return a.Leaf("ca", "Print the certificate of the CA that issues certificates for load balancers",
+	return a.Remote("ca", "Print the certificate of the CA that issues certificates for load balancers",
 		"Pass the file to clients, as in: curl --cacert ca.pem. This CA is not the one that authenticates the cluster's servers, nodes and users.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			ca, err := c.Certificates.GetIssuingCA(ctx, &berthv1.GetIssuingCARequest{})
 			a.Printf("%s", ca.GetCertificate())
 			return err

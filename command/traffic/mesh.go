@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/traffic/traffickind"
@@ -22,24 +23,18 @@ func MeshCommands(a *cli.App) *cobra.Command {
 }
 
 func meshCalls(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var window time.Duration
-	cmd := a.Leaf("calls", "List the measured calls from and to the namespace",
+	cmd := a.Remote("calls", "List the measured calls from and to the namespace",
 		"DENIED counts the calls that a service's policy has refused, or would refuse in strict mode. A TCP connection is one call.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			resp, err := c.Mesh.ListCalls(ctx, &berthv1.ListCallsRequest{Window: durationpb.New(window)})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, resp.GetCalls(), func() error { return printCalls(a, resp) })
+			return cli.ShowList(a, resp.GetCalls(), func() error { return printCalls(a, resp) })
 		})
 	cmd.Flags().DurationVar(&window, "window", time.Minute, "sum the calls of this `duration`, at most 1h")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) error {
@@ -61,41 +56,30 @@ func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) error {
 }
 
 func meshBundle(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("bundle", "Print the certificates that verify X.509 workload identities", "With -json, also prints the trust domain.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("bundle", "Print the certificates that verify X.509 workload identities", "With -json, also prints the trust domain.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			bundle, err := c.Mesh.GetTrustBundle(ctx, &berthv1.GetTrustBundleRequest{})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, bundle, func() error {
+			return a.Show(bundle, func() error {
 				a.Printf("%s", bundle.GetCertificates())
 				return nil
 			})
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func meshRotate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var revoke bool
-	cmd := a.Leaf("rotate", "Replace the CA of X.509 workload identities",
+	cmd := a.Remote("rotate", "Replace the CA of X.509 workload identities",
 		"Tasks and sidecars keep running and receive new certificates. The previous CA stays in the bundle for 24 hours.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			bundle, err := c.Mesh.RotateTrustBundle(ctx, &berthv1.RotateTrustBundleRequest{Revoke: revoke})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, bundle, func() error {
+			return a.Show(bundle, func() error {
 				if until := bundle.GetPreviousUntil(); until != nil {
 					a.Printf("Rotated the CA. The previous one is trusted until %s.\n", until.AsTime().UTC().Format(time.RFC3339))
 				} else {
@@ -105,6 +89,5 @@ func meshRotate(a *cli.App) *cobra.Command {
 			})
 		})
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "stop trusting the previous CA immediately; new connections fail until both sides have their new certificates")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -23,23 +23,15 @@ func ServiceCommands(a *cli.App) *cobra.Command {
 }
 
 func serviceList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var filter string
-	cmd := a.Leaf("list", "List services with their ready instances",
+	cmd := a.Remote("list", "List services with their ready instances",
 		"A service is listed while an allocation provides it. Every agent resolves it in DNS as <service>.<namespace>.berth.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			list, err := client.All(ctx, c.Services.ListServices, &berthv1.ListServicesRequest{Filter: filter}, (*berthv1.ListServicesResponse).GetServices)
 			if err != nil {
 				return err
 			}
-			list, err := cli.Collect(func(token string) ([]*berthv1.ServiceSummary, string, error) {
-				r, err := c.Services.ListServices(ctx, &berthv1.ListServicesRequest{Filter: filter, PageToken: token})
-				return r.GetServices(), r.GetNextPageToken(), err
-			})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a, &o, list, func() error {
+			return cli.ShowList(a, list, func() error {
 				if len(list) == 0 {
 					a.Printf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }\n", c.Namespace())
 					return nil
@@ -52,30 +44,23 @@ func serviceList(a *cli.App) *cobra.Command {
 			})
 		})
 	cli.RegisterFilter(cmd, &filter, `name == "web"`)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func serviceInfo(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var tag string
 	var ready bool
-	cmd := a.Leaf("status SERVICE", "Show the instances of a service", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status SERVICE", "Show the instances of a service", "", func(ctx context.Context, c *client.Client, args []string) error {
 		s, err := c.Services.GetService(ctx, &berthv1.GetServiceRequest{Service: args[0], Tag: tag, Ready: ready})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, s, func() error { return printService(a, s) })
+		return a.Show(s, func() error { return printService(a, s) })
 	})
 	cmd.Flags().StringVar(&tag, "tag", "", "show only instances with this `tag`")
 	cmd.Flags().BoolVar(&ready, "ready", false, "show only ready instances")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = completeServices(a)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printService(a *cli.App, s *berthv1.GetServiceResponse) error {

@@ -17,18 +17,18 @@ import (
 
 func vmBackups(a *cli.App) *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM", "Backups go to a backup_target resource, which an operator declares. They are incremental and encrypted.",
-		ForVM(a, AllocBackupCreate(a, &cli.Output{})), vmBackupList(a), ForVM(a, AllocBackupVerify(a, &cli.Output{}), "node", "machine"),
+		ForVM(a, AllocBackupCreate(a)), vmBackupList(a), ForVM(a, AllocBackupVerify(a), "node", "machine"),
 		vmBackupRestore(a), vmBackupAttach(a), vmBackupSchedule(a))
 }
 
 func vmBackupList(a *cli.App) *cobra.Command {
-	cmd := ForVM(a, AllocBackupList(a, &cli.Output{}), "node", "machine")
+	cmd := ForVM(a, AllocBackupList(a), "node", "machine")
 	cmd.Short, cmd.Long = "List the backups of a VM", cmd.Long+" For those of a deleted VM, use berth backup list."
 	return cmd
 }
 
 func vmBackupRestore(a *cli.App) *cobra.Command {
-	cmd := ForVM(a, AllocBackupRestore(a, &cli.Output{}), "node", "machine", "job", "detach", "wait", "settle", "ready-timeout")
+	cmd := ForVM(a, AllocBackupRestore(a), "node", "machine", "job", "detach", "wait", "settle", "ready-timeout")
 	cmd.Short = "Restore a VM from a backup"
 	cmd.Long = "Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover."
 	return cmd
@@ -80,7 +80,7 @@ func vmBackupAttach(a *cli.App) *cobra.Command {
 		})
 	registerBackupID(cmd, ref)
 	registerTarget(cmd, &ref.Place)
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 

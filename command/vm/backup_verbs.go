@@ -20,24 +20,20 @@ import (
 )
 
 // AllocBackupCreate returns `berth backup create` for a VM.
-func AllocBackupCreate(a *cli.App, o *cli.Output) *cobra.Command {
+func AllocBackupCreate(a *cli.App) *cobra.Command {
 	req := &berthv1.BackupAllocRequest{}
-	cmd := a.Leaf("create ALLOC", "Back up a VM",
+	cmd := a.Remote("create ALLOC", "Back up a VM",
 		"All disks, including volumes, read-only and detached disks, are captured at the same instant. The backup also has the VM's definition, the snapshots of its own disks, its identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req.AllocId = args[0]
-			f := progress.New(a, o)
+			f := progress.New(a)
 			if err := f.Follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
 				return err
 			}
 			for _, disk := range f.Backup.GetOmittedDisks() {
 				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; an encrypted volume needs a backup target", disk)})
 			}
-			return a.Show(o, f.Backup, func() error {
+			return a.Show(f.Backup, func() error {
 				kind := "incremental from " + f.Backup.GetParent()
 				if f.Backup.GetParent() == "" {
 					kind = "full: " + ui.OneLine(f.Backup.GetReason())
@@ -55,9 +51,8 @@ func AllocBackupCreate(a *cli.App, o *cli.Output) *cobra.Command {
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
 	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and the backups that they depend on, and delete this VM's others (default: keep all)")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func backupBytes(b *berthv1.Backup) (bytes uint64) {
@@ -96,7 +91,7 @@ func prepareBackupRef(a *cli.App, ref *berthv1.BackupRef, args []string) (*clien
 }
 
 // AllocBackupList returns `berth backup list` for a VM.
-func AllocBackupList(a *cli.App, o *cli.Output) *cobra.Command {
+func AllocBackupList(a *cli.App) *cobra.Command {
 	ref := &berthv1.BackupRef{}
 	cmd := a.Leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination",
 		"VMs that have had the same name differ in their VM ID.",
@@ -109,12 +104,11 @@ func AllocBackupList(a *cli.App, o *cli.Output) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, o, r.GetBackups(), func() error { return printBackups(a, r.GetBackups()) })
+			return cli.ShowList(a, r.GetBackups(), func() error { return printBackups(a, r.GetBackups()) })
 		})
 	registerRef(cmd, ref)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printBackups(a *cli.App, backups []*berthv1.Backup) error {
@@ -156,7 +150,7 @@ func backupNote(b *berthv1.Backup) string {
 }
 
 // AllocBackupVerify returns `berth backup verify` for a VM.
-func AllocBackupVerify(a *cli.App, o *cli.Output) *cobra.Command {
+func AllocBackupVerify(a *cli.App) *cobra.Command {
 	ref := &berthv1.BackupRef{}
 	cmd := a.Leaf("verify [ALLOC]", "Verify a backup against its checksums",
 		"Also verifies the backups that it depends on.",
@@ -165,24 +159,23 @@ func AllocBackupVerify(a *cli.App, o *cli.Output) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			f := progress.New(a, o)
+			f := progress.New(a)
 			if err := f.Follow(c.Backups.VerifyBackup(ctx, ref)); err != nil {
 				return err
 			}
-			return a.Show(o, f.Backup, func() error {
+			return a.Show(f.Backup, func() error {
 				storage.PrintVerified(a, f.Backup.GetId(), "VM "+cli.Named(a, f.Backup.GetMachine()), f.Backup.GetVmId(), f.Backup.GetTime())
 				return nil
 			})
 		})
 	registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // AllocBackupRestore returns `berth backup restore` for a VM.
-func AllocBackupRestore(a *cli.App, o *cli.Output) *cobra.Command {
+func AllocBackupRestore(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var job string
 	var yes bool
@@ -198,10 +191,10 @@ func AllocBackupRestore(a *cli.App, o *cli.Output) *cobra.Command {
 				return err
 			}
 			if cmd.Flags().Changed("disk") { // only berth backup restore has the flag
-				return storage.RestoreBackupDisk(ctx, a, c, cmd, ref, cmd.Flag("disk").Value.String(), o)
+				return storage.RestoreBackupDisk(ctx, a, c, cmd, ref, cmd.Flag("disk").Value.String())
 			}
 			if job != "" {
-				return restoreAsJob(ctx, a, c, ref, job, o, &w)
+				return restoreAsJob(ctx, a, c, ref, job, &w)
 			}
 			if ref.GetAllocId() == "" || ref.GetNode() != "" {
 				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
@@ -220,14 +213,14 @@ func AllocBackupRestore(a *cli.App, o *cli.Output) *cobra.Command {
 			if a.VM != nil { // the verification of a volume reports no progress
 				a.Note("Verifying and restoring the backup of %s. This can take several minutes.", a.VM.GetName())
 			}
-			f := progress.New(a, o)
+			f := progress.New(a)
 			err = f.Follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
 				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
 			}))
 			if err != nil {
 				return err
 			}
-			return a.Show(o, f.Backup, func() error {
+			return a.Show(f.Backup, func() error {
 				if alloc, _, _ := storage.AllocAndJob(ctx, c, args[0]); alloc.Stopped() {
 					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", cli.Named(a, args[0]), f.Backup.GetId())
 				} else {
@@ -241,7 +234,6 @@ func AllocBackupRestore(a *cli.App, o *cli.Output) *cobra.Command {
 	cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	w.Register(cmd)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }

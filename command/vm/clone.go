@@ -28,12 +28,12 @@ type restoreFlags struct {
 	stopped             bool
 }
 
-func (f *restoreFlags) register(cmd *cobra.Command) {
+func (f *restoreFlags) register(a *cli.App, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.backup, "backup", "", "use the backup with this `ID`, or \""+latestBackup+"\"")
 	registerTarget(cmd, &f.place)
 	cmd.Flags().StringVar(&f.pool, "pool", "", "storage `pool` for the disks of the backup (default: their original pools)")
 	cmd.Flags().BoolVar(&f.stopped, "stopped", false, "do not start the new VM")
-	f.vmWaitFlags.register(cmd)
+	f.vmWaitFlags.register(a, cmd)
 }
 
 func (f *restoreFlags) check() error {
@@ -48,7 +48,7 @@ func (f *restoreFlags) id() string { return strings.TrimPrefix(f.backup, latestB
 
 // followNewVM displays the progress of a call that creates a VM, and waits for the VM.
 func followNewVM(ctx context.Context, a *cli.App, c *client.Client, w *vmWaitFlags, stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) error {
-	f := progress.New(a, &w.Output)
+	f := progress.New(a)
 	f.ListSteps = true
 	if err := f.Follow(stream, err); err != nil {
 		return err
@@ -87,7 +87,7 @@ func vmClone(a *cli.App) *cobra.Command {
 	cmd.Example = "  berth vm clone db db-test\n  berth vm clone db db-old -snapshot before-upgrade\n  berth vm clone db db-old -backup latest -stopped"
 	cmd.Flags().StringVar(&q.Snapshot, "snapshot", "", "copy the VM as it was at this `snapshot`")
 	cmd.Flags().BoolVar(&q.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent while the copy starts")
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 
@@ -117,7 +117,7 @@ func vmRecover(a *cli.App) *cobra.Command {
 			return followNewVM(ctx, a, c, &f.vmWaitFlags, stream, err)
 		})
 	cmd.Example = "  berth vm recover db\n  berth vm recover db -backup latest"
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 
@@ -151,12 +151,11 @@ func vmTemplates(a *cli.App) *cobra.Command {
 }
 
 func vmTemplateCreate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	from := &berthv1.ExportAllocRequest{}
 	cmd := a.Leaf("create ALLOC NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.",
 		func(ctx context.Context, args []string) error {
 			from.AllocId = args[0]
-			f := progress.New(a, &o)
+			f := progress.New(a)
 			err := f.Follow(a.Client.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
 				Name: args[1], Namespace: a.Client.Namespace(), Private: true, Template: true,
 				Description: "template of " + cli.Named(a, args[0]), From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from},
@@ -164,28 +163,23 @@ func vmTemplateCreate(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, f.Images, func() error {
+			return cli.ShowList(a, f.Images, func() error {
 				a.Suggestf(a.Client.Namespace(), "Created template %s. Use it with: %s NAME -image %s\n", args[1], problem.Command("berth vm create"), args[1])
 				return nil
 			})
 		})
 	registerCopyFlags(cmd, from)
-	o.Register(cmd)
+	a.WithOutput(cmd)
 	return ForVM(a, cmd)
 }
 
 func vmTemplateList(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List templates", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List templates", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		list, err := listTemplates(ctx, c, "")
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			if len(list) == 0 {
 				a.Suggestf(c.Namespace(), "No templates found. Create one with: %s VM NAME\n", problem.Command("berth vm template create"))
 				return nil
@@ -197,18 +191,12 @@ func vmTemplateList(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func vmTemplateDelete(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("delete NAME", "Delete a template of the namespace", "Existing VMs are not affected. To delete a shared template, use berth image delete.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("delete NAME", "Delete a template of the namespace", "Existing VMs are not affected. To delete a shared template, use berth image delete.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			list, err := listTemplates(ctx, c, args[0])
 			if err != nil {
 				return err
@@ -220,10 +208,9 @@ func vmTemplateDelete(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error { a.Printf("Deleted template %s.\n", args[0]); return nil })
+			return a.Report(r, "Deleted template %s.", args[0])
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func listTemplates(ctx context.Context, c *client.Client, prefix string) ([]*berthv1.Image, error) {

@@ -105,11 +105,9 @@ func ForVM(a *cli.App, cmd *cobra.Command, hidden ...string) *cobra.Command {
 
 // printsVM adds -json to a command of forVM that has no result of its own. It prints the VM.
 func printsVM(a *cli.App, cmd *cobra.Command) *cobra.Command {
-	var o cli.Output
 	run := cmd.RunE
-	o.Register(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !o.Structured() {
+		if !a.Structured() {
 			return run(cmd, args)
 		}
 		out := a.Out
@@ -118,19 +116,19 @@ func printsVM(a *cli.App, cmd *cobra.Command) *cobra.Command {
 		if a.Out = out; err != nil {
 			return err
 		}
-		return showResult(cmd.Context(), a, &o, nil, nil)
+		return showResult(cmd.Context(), a, nil, nil)
 	}
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // showResult is like Show, but a command of forVM prints the VM's current state in place of result.
-func showResult(ctx context.Context, a *cli.App, o *cli.Output, result proto.Message, text func() error) (err error) {
-	if a.VM != nil && o.Structured() {
+func showResult(ctx context.Context, a *cli.App, result proto.Message, text func() error) (err error) {
+	if a.VM != nil && a.Structured() {
 		if result, err = GetVM(ctx, a.Client, a.VM.GetName()); err != nil {
 			return err
 		}
 	}
-	return a.Show(o, result, text)
+	return a.Show(result, text)
 }
 
 // checkPlaced returns an error for a VM without an allocation.

@@ -27,15 +27,11 @@ type consoleFlags struct {
 // AllocConsole returns `berth alloc console`.
 func AllocConsole(a *cli.App) *cobra.Command {
 	var f consoleFlags
-	cmd := a.Leaf("console ALLOC [TASK]", "Attach to a VM's serial console or display",
+	cmd := a.Remote("console ALLOC [TASK]", "Attach to a VM's serial console or display",
 		"Prints recent console output first. On a terminal, all keys go to the VM; detach with Ctrl-], or with ~. at the start of a line. "+
 			"If standard input is not a terminal, it is sent to the console, and the command detaches after the input ends and the -linger time has passed. Detaching does not affect the VM.\n\n"+
 			"With -vnc, forwards a local port to the VM's display for a VNC viewer, until you press Ctrl-C.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			start := &berthv1.AttachStart{AllocId: args[0], Channel: "console"}
 			if len(args) > 1 {
 				start.Task = args[1]

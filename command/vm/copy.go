@@ -34,18 +34,13 @@ func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
 
 // AllocExport returns `berth alloc export`.
 func AllocExport(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var imageName string
 	var private bool
 	req := &berthv1.ExportAllocRequest{}
-	cmd := a.Leaf("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
+	cmd := a.Remote("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
 		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
 			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference. "+image.OwnerHelp,
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req.AllocId = args[0]
 			if req.GetDisk() == "" && storage.OmitsVolumes(ctx, c, req, exportFormat(req.GetFormat(), args[len(args)-1]) == "ova" || imageName != "") {
 				storage.WarnOmittedVolumes(ctx, a, c, args[0])
@@ -58,22 +53,21 @@ func AllocExport(a *cli.App) *cobra.Command {
 			case imageName != "":
 				req.Detached = true
 				storage.WarnOmittedSnapshots(ctx, a, c, req)
-				return capture(ctx, a, c, &o, &berthv1.CaptureImagesRequest{Name: imageName, Private: private, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
+				return capture(ctx, a, c, &berthv1.CaptureImagesRequest{Name: imageName, Private: private, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
 			case len(args) < 2:
 				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
 			}
 			req.Format = exportFormat(req.GetFormat(), args[1])
 			storage.WarnOmittedSnapshots(ctx, a, c, req)
-			return exportTo(ctx, a, c, &o, req, args[1])
+			return exportTo(ctx, a, c, req, args[1])
 		})
 	registerCopyFlags(cmd, req)
 	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one writable disk, or only one that is not a volume")
 	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&imageName, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.Flags().BoolVar(&private, "private", false, image.PrivateHelp)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // exportFormat returns the value of -format, or else the format that a file's extension implies.
@@ -82,9 +76,9 @@ func exportFormat(flag, file string) string {
 }
 
 // exportTo writes the export to path atomically and durably.
-func exportTo(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, req *berthv1.ExportAllocRequest, path string) error {
+func exportTo(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.ExportAllocRequest, path string) error {
 	if path == "-" {
-		if o.Structured() {
+		if a.Structured() {
 			return problem.New(problem.Invalid, "FILE", "standard output cannot take both the export and JSON").WithRemedy("specify a file")
 		}
 		if a.Term.Out {
@@ -98,7 +92,7 @@ func exportTo(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, 
 	}
 	defer os.Remove(part.Name()) // already renamed on success
 	defer part.Close()
-	if err := receiveFile(ctx, a, c, req, progress.New(a, o), part); err != nil {
+	if err := receiveFile(ctx, a, c, req, progress.New(a), part); err != nil {
 		return err
 	}
 	info, err := part.Stat()
@@ -117,10 +111,7 @@ func exportTo(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, 
 	result := &structpb.Struct{Fields: map[string]*structpb.Value{
 		"file": structpb.NewStringValue(path), "format": structpb.NewStringValue(req.GetFormat()), "bytes": structpb.NewStringValue(strconv.FormatInt(info.Size(), 10)),
 	}}
-	return a.Show(o, result, func() error {
-		a.Printf("Exported %s to %s (%s, %s).\n", cli.Named(a, req.GetAllocId()), path, req.GetFormat(), bytesize.Format(uint64(info.Size())))
-		return nil
-	})
+	return a.Report(result, "Exported %s to %s (%s, %s).", cli.Named(a, req.GetAllocId()), path, req.GetFormat(), bytesize.Format(uint64(info.Size())))
 }
 
 func receiveFile(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.ExportAllocRequest, f *progress.Tracker, to io.Writer) error {
@@ -132,12 +123,12 @@ func receiveFile(ctx context.Context, a *cli.App, c *client.Client, req *berthv1
 }
 
 // capture stores disks as cluster images.
-func capture(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, req *berthv1.CaptureImagesRequest) error {
-	f := progress.New(a, o)
+func capture(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.CaptureImagesRequest) error {
+	f := progress.New(a)
 	if err := f.Follow(c.Backups.CaptureImages(ctx, req)); err != nil {
 		return err
 	}
-	return cli.ShowList(a, o, f.Images, func() error {
+	return cli.ShowList(a, f.Images, func() error {
 		for _, i := range f.Images {
 			a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
 			image.NoteImageOwner(a, i.GetImage())
@@ -149,16 +140,11 @@ func capture(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, r
 // AllocClone returns `berth alloc clone`.
 func AllocClone(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
-	var o cli.Output
 	req := &berthv1.ExportAllocRequest{}
-	cmd := a.Leaf("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
+	cmd := a.Remote("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
 		"Copies all disks at one instant: volumes within their pools, and other disks as images of the namespace, named clone-JOB. Then creates JOB, with one instance of the VM's group. "+
 			"The clone of a vm resource is a vm resource. It gets new addresses and host ports, and a new cloud-init instance-id and hostname.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			alloc, job, err := storage.AllocAndJob(ctx, c, args[0])
 			if err != nil {
 				return err
@@ -177,21 +163,20 @@ func AllocClone(a *cli.App) *cobra.Command {
 					q.Name += "." + task
 				}
 				stream, err := c.VMs.CloneVM(ctx, q)
-				return followNewVM(ctx, a, c, vmWaitFlagsOf(&w, &o), stream, err)
+				return followNewVM(ctx, a, c, vmWaitFlagsOf(&w), stream, err)
 			}
 			from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}, Description: "disks of " + alloc.Name()}
-			return runClone(ctx, a, c, from, args[1], func(*berthv1.Backup) (*berthv1.Job, string, string) { return job, alloc.GetGroup(), task }, &o, &w)
+			return runClone(ctx, a, c, from, args[1], func(*berthv1.Backup) (*berthv1.Job, string, string) { return job, alloc.GetGroup(), task }, &w)
 		})
 	registerCopyFlags(cmd, req)
 	w.Register(cmd)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // vmWaitFlagsOf returns the flags with which a command waits for a VM that the servers have created.
-func vmWaitFlagsOf(w *follow.WatchFlags, o *cli.Output) *vmWaitFlags {
-	return &vmWaitFlags{Output: *o, detach: w.Detach, wait: cmp.Or(w.Wait, defaultVMWait)}
+func vmWaitFlagsOf(w *follow.WatchFlags) *vmWaitFlags {
+	return &vmWaitFlags{detach: w.Detach, wait: cmp.Or(w.Wait, defaultVMWait)}
 }
 
 func onlyTask(job *berthv1.Job, group, task string) (string, error) {
@@ -207,12 +192,12 @@ func onlyTask(job *berthv1.Job, group, task string) (string, error) {
 
 // runClone captures disks as images and runs a new job that boots from them. source returns the
 // job, group and task that the disks belong to. Its argument is the captured backup, if any.
-func runClone(ctx context.Context, a *cli.App, c *client.Client, from *berthv1.CaptureImagesRequest, name string, source func(*berthv1.Backup) (*berthv1.Job, string, string), o *cli.Output, w *follow.WatchFlags) error {
+func runClone(ctx context.Context, a *cli.App, c *client.Client, from *berthv1.CaptureImagesRequest, name string, source func(*berthv1.Backup) (*berthv1.Job, string, string), w *follow.WatchFlags) error {
 	if err := checkCloneName(ctx, c, name); err != nil {
 		return err
 	}
 	from.ForClone(c.Namespace(), name)
-	f, registered := progress.New(a, o), false
+	f, registered := progress.New(a), false
 	defer func() {
 		if !registered {
 			berthv1.DiscardImages(ctx, c.Images, f.Images)
@@ -238,8 +223,8 @@ func runClone(ctx context.Context, a *cli.App, c *client.Client, from *berthv1.C
 		return err
 	}
 	registered = true
-	if o.Structured() {
-		return a.Show(o, r, nil)
+	if a.Structured() {
+		return a.Show(r, nil)
 	}
 	a.Warn(r.GetWarnings())
 	return follow.Follow(ctx, a, clone, r, w)

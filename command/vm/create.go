@@ -68,7 +68,7 @@ func vmCreate(a *cli.App) *cobra.Command {
 	flags.BoolVar(&spec.Nested, "nested", false, nestedUsage)
 	flags.BoolVar(&spec.Tpm, "tpm", false, "add a TPM 2.0")
 	f.keys.register(cmd)
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 
@@ -147,7 +147,7 @@ func createVM(ctx context.Context, a *cli.App, f *vmCreateFlags, name string) er
 	if _, err := GetVM(ctx, c, name); err == nil { // before a long download
 		return problem.New(problem.Exists, "", "VM %q already exists", name).WithRemedy("choose another name")
 	}
-	catalogued, err := fetchCloudImage(ctx, a, c, spec.GetImage(), &f.Output)
+	catalogued, err := fetchCloudImage(ctx, a, c, spec.GetImage())
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func createVM(ctx context.Context, a *cli.App, f *vmCreateFlags, name string) er
 }
 
 // fetchCloudImage reports whether an image is in the catalogue, and downloads it unless the cluster has it.
-func fetchCloudImage(ctx context.Context, a *cli.App, c *client.Client, name string, o *cli.Output) (bool, error) {
+func fetchCloudImage(ctx context.Context, a *cli.App, c *client.Client, name string) (bool, error) {
 	r, err := c.Images.ListCloudImages(ctx, &berthv1.ListCloudImagesRequest{})
 	if err != nil || !slices.ContainsFunc(r.GetImages(), func(i *berthv1.CloudImage) bool { return i.GetName() == name }) {
 		return false, err
@@ -185,13 +185,13 @@ func fetchCloudImage(ctx context.Context, a *cli.App, c *client.Client, name str
 	if err != nil || slices.ContainsFunc(stored.GetImages(), func(i *berthv1.Image) bool { return i.GetName() == name }) {
 		return true, err
 	}
-	_, err = image.DownloadImage(ctx, a, c, &berthv1.DownloadImageRequest{Name: name, Namespace: c.Namespace()}, o)
+	_, err = image.DownloadImage(ctx, a, c, &berthv1.DownloadImageRequest{Name: name, Namespace: c.Namespace()})
 	return true, err
 }
 
 // awaitNewVM waits for a VM that has just been written, and prints how to reach it.
 func awaitNewVM(ctx context.Context, a *cli.App, c *client.Client, name string, w *vmWaitFlags, hasKeys bool) error {
-	if !w.Structured() {
+	if !a.Structured() {
 		a.Printf("Creating VM %s.\n", name)
 	}
 	return awaitVM(ctx, a, c, name, w, func(vm *berthv1.VMInfo) {

@@ -22,9 +22,9 @@ type vmEditFlags struct {
 	yes bool
 }
 
-func (f *vmEditFlags) register(cmd *cobra.Command) {
+func (f *vmEditFlags) register(a *cli.App, cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation, as before a restart")
-	f.vmWaitFlags.register(cmd)
+	f.vmWaitFlags.register(a, cmd)
 }
 
 // vmEdit returns a command that edits a VM. build fills in the request from the arguments after the VM's name.
@@ -37,7 +37,7 @@ func vmEdit(a *cli.App, use, short, long string, build func(q *berthv1.EditVMReq
 		}
 		return editVM(ctx, a, c, vm, q, &f)
 	})
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 
@@ -49,7 +49,7 @@ func editVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInf
 		return err
 	}
 	if plan.GetUnchanged() {
-		return a.Show(&f.Output, vm, func() error { a.Printf("No changes.\n"); return nil })
+		return a.Report(vm, "No changes.")
 	}
 	a.Warn(plan.GetWarnings())
 	var effects []string
@@ -97,9 +97,8 @@ func vmResize(a *cli.App) *cobra.Command {
 
 // vmPartList returns a command that lists parts of a VM. none is printed in place of an empty table.
 func vmPartList[M proto.Message](a *cli.App, short, none string, parts func(*berthv1.VMInfo) []M, table func(*berthv1.VMInfo) *ui.Table) *cobra.Command {
-	var o cli.Output
 	cmd := vmLeaf(a, "list VM", short, "", func(_ context.Context, _ *client.Client, vm *berthv1.VMInfo, _ []string) error {
-		return cli.ShowList(a, &o, parts(vm), func() error {
+		return cli.ShowList(a, parts(vm), func() error {
 			if len(parts(vm)) == 0 {
 				a.Printf("%s\n", none)
 				return nil
@@ -107,8 +106,7 @@ func vmPartList[M proto.Message](a *cli.App, short, none string, parts func(*ber
 			return a.Table(table(vm))
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func vmDisks(a *cli.App) *cobra.Command {

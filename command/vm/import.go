@@ -82,7 +82,7 @@ func importCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.Shutdown, "shutdown", false, "shut a running vSphere VM down after all checks have passed")
 	flags.StringVar(&f.Thumbprint, "thumbprint", "", "trust the vSphere certificate with this SHA-256 `thumbprint`")
 	flags.BoolVar(&f.VirtV2V, "virt-v2v", false, "install virtio drivers in the copy with virt-v2v, which needs space in $TMPDIR")
-	f.register(cmd)
+	f.register(a, cmd)
 	return cmd
 }
 
@@ -155,14 +155,14 @@ func importVMs(ctx context.Context, a *cli.App, f *vmImportFlags, args []string)
 		return err
 	}
 	for _, x := range all {
-		if !f.Structured() && x.plan != nil && x.result != importExists {
+		if !a.Structured() && x.plan != nil && x.result != importExists {
 			if err := printImportPlan(a, x); err != nil {
 				return err
 			}
 		}
 	}
 	if !f.plan {
-		progress := newImportProgress(a, f.Structured(), len(all) > 1)
+		progress := newImportProgress(a, a.Structured(), len(all) > 1)
 		for stage := range vmimport.Stages {
 			var g errgroup.Group
 			g.SetLimit(f.parallel)
@@ -259,7 +259,7 @@ func runImport(ctx context.Context, a *cli.App, c *client.Client, f *vmImportFla
 
 // reportImports waits for the new VMs, and prints the results.
 func reportImports(ctx context.Context, a *cli.App, c *client.Client, f *vmImportFlags, all []*vmImport) error {
-	if x := all[0]; len(all) == 1 && !f.Structured() {
+	if x := all[0]; len(all) == 1 && !a.Structured() {
 		return reportImport(ctx, a, c, f, x)
 	}
 	for _, x := range all {

@@ -100,7 +100,7 @@ func printImportReport(a *cli.App, f *vmImportFlags, all []*vmImport) error {
 		records = append(records, record)
 		t.Add(cmp.Or(record.GetFields()["name"].GetStringValue(), "-"), ui.Status(x.result), ui.Status(cmp.Or(x.vm.GetState(), "-")), ui.OneLine(x.location))
 	}
-	return cli.ShowList(a, &f.Output, records, func() error {
+	return cli.ShowList(a, records, func() error {
 		err := a.Table(t)
 		for _, x := range all {
 			for _, text := range x.problems() {

@@ -26,12 +26,7 @@ func vmKeys(a *cli.App) *cobra.Command {
 }
 
 func vmKeyAdd(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("add NAME [FILE]", "Save a public SSH key", "FILE defaults to your own public key in ~/.ssh.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("add NAME [FILE]", "Save a public SSH key", "FILE defaults to your own public key in ~/.ssh.", func(ctx context.Context, c *client.Client, args []string) error {
 		if args = append(args, defaultKeyFile(a)); args[1] == "" {
 			return problem.New(problem.Invalid, "FILE", "~/.ssh has no default public key").WithRemedy("specify a file, or create a key with ssh-keygen")
 		}
@@ -43,25 +38,19 @@ func vmKeyAdd(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error { a.Printf("Saved %s as key %s.\n", args[1], args[0]); return nil })
+		return a.Report(r, "Saved %s as key %s.", args[1], args[0])
 	})
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func vmKeyList(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List saved SSH keys", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List saved SSH keys", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		keys, err := listResources(ctx, c, vmkind.SSHKey.Name)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, keys, func() error {
+		return cli.ShowList(a, keys, func() error {
 			if len(keys) == 0 {
 				a.Suggestf(c.Namespace(), "No keys found. Save one with: %s NAME\n", problem.Command("berth vm key add"))
 				return nil
@@ -74,19 +63,13 @@ func vmKeyList(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func vmKeyDelete(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var yes bool
-	cmd := a.Leaf("delete NAME", "Delete a saved SSH key", "Also removes the key from the settings of VMs, after asking. To remove a key from a guest, use berth vm set-login -replace-keys.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("delete NAME", "Delete a saved SSH key", "Also removes the key from the settings of VMs, after asking. To remove a key from a guest, use berth vm set-login -replace-keys.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := releaseKey(ctx, a, c, args[0], yes); err != nil {
 				return err
 			}
@@ -94,11 +77,10 @@ func vmKeyDelete(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error { a.Printf("Deleted key %s.\n", args[0]); return nil })
+			return a.Report(r, "Deleted key %s.", args[0])
 		})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // releaseKey removes a key from the settings of the VMs that name it.
@@ -134,10 +116,7 @@ func releaseKey(ctx context.Context, a *cli.App, c *client.Client, key string, y
 }
 
 func listResources(ctx context.Context, c *client.Client, kind string) ([]*berthv1.Resource, error) {
-	return cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
-		r, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: kind, Namespace: c.Namespace(), PageToken: token})
-		return r.GetResources(), r.GetNextPageToken(), err
-	})
+	return cli.Resources(ctx, c, kind)
 }
 
 func savedKey(ctx context.Context, c *client.Client, name string) (string, error) {

@@ -19,22 +19,13 @@ import (
 )
 
 func vmList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	q := &berthv1.ListVMsRequest{}
-	cmd := a.Leaf("list", "List VMs", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List VMs", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		vms, err := client.All(ctx, c.VMs.ListVMs, q, (*berthv1.ListVMsResponse).GetVms)
 		if err != nil {
 			return err
 		}
-		vms, err := cli.Collect(func(token string) ([]*berthv1.VMInfo, string, error) {
-			q.PageToken = token
-			r, err := c.VMs.ListVMs(ctx, q)
-			return r.GetVms(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, &o, vms, func() error {
+		return cli.ShowList(a, vms, func() error {
 			if len(vms) == 0 && q.GetFilter()+q.GetSearch() != "" {
 				a.Printf("No VMs match.\n")
 				return nil
@@ -53,8 +44,7 @@ func vmList(a *cli.App) *cobra.Command {
 	})
 	cli.RegisterFilter(cmd, &q.Filter, `state == "running"`)
 	cmd.Flags().StringVar(&q.Search, "search", "", "list only VMs with this `text` in their name, host, owner or addresses")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func formatVMSize(cpus uint32, memoryMiB uint64, gpus uint32) string {
@@ -80,13 +70,11 @@ func backupAge(vm *berthv1.VMInfo) string {
 }
 
 func vmStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := vmLeaf(a, "status VM", "Show a VM's state, disks, networks and recent events", "For a VM without a host, also shows why none can take it.",
 		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
-			return a.Show(&o, vm, func() error { return printVM(ctx, a, c, vm) })
+			return a.Show(vm, func() error { return printVM(ctx, a, c, vm) })
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInfo) error {
@@ -183,17 +171,12 @@ func vmNICTable(vm *berthv1.VMInfo) *ui.Table {
 }
 
 func vmSizes(a *cli.App) *cobra.Command {
-	var o cli.Output
-	list := a.Leaf("list", "List the sizes that VMs can have", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	list := a.Remote("list", "List the sizes that VMs can have", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		r, err := c.VMs.ListVMSizes(ctx, &berthv1.ListVMSizesRequest{})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, &o, r.GetSizes(), func() error {
+		return cli.ShowList(a, r.GetSizes(), func() error {
 			t := ui.NewTable(ui.Column{Title: "SIZE"}, ui.Column{Title: "RESOURCES"}, ui.Column{Title: "GPU MODEL", Drop: 2}, ui.Column{Title: "DESCRIPTION", Drop: 1, Shrink: 12})
 			for _, named := range r.GetSizes() {
 				s := named.GetSize()
@@ -202,6 +185,6 @@ func vmSizes(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(list)
+	a.WithOutput(list)
 	return a.Group("size", "Show named VM sizes", "An operator adds or redefines a size with a vm_size resource.", list)
 }

@@ -20,18 +20,13 @@ import (
 
 // AllocMigrate returns `berth alloc migrate`.
 func AllocMigrate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var detach, yes bool
 	req := &berthv1.MigrateAllocRequest{}
-	cmd := a.Leaf("migrate ALLOC", "Move a VM to another node, live if it is running",
+	cmd := a.Remote("migrate ALLOC", "Move a VM to another node, live if it is running",
 		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
 			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
 			"A VM with snapshots on its own persistent local disks restarts, after a confirmation. Ctrl-C only stops watching.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req.AllocId = args[0]
 			r, err := c.Allocs.MigrateAlloc(ctx, req)
 			if err != nil && problem.From(err).Field == "anew" {
@@ -45,7 +40,7 @@ func AllocMigrate(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if to := cli.NodeLabel(r.GetNodeName(), r.GetNodeId()); !o.Structured() {
+			if to := cli.NodeLabel(r.GetNodeName(), r.GetNodeId()); !a.Structured() {
 				if a.VM == nil {
 					to += " as " + ui.ShortID(r.GetAllocId())
 				}
@@ -53,18 +48,17 @@ func AllocMigrate(a *cli.App) *cobra.Command {
 			}
 			var result proto.Message = r
 			if !detach {
-				if result, err = watchMigration(ctx, a, c, r.GetAllocId(), req.GetAnew(), !o.Structured()); err != nil {
+				if result, err = watchMigration(ctx, a, c, r.GetAllocId(), req.GetAnew(), !a.Structured()); err != nil {
 					return err
 				}
 			}
-			return showResult(ctx, a, &o, result, func() error { return nil })
+			return showResult(ctx, a, result, func() error { return nil })
 		})
 	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // successorWait is how long the move of a stopped VM is watched for another attempt, as after a restart of the target's agent.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
@@ -33,12 +34,8 @@ var vmActions = []struct{ action, short, done string }{
 func AllocControls(a *cli.App) []*cobra.Command {
 	commands := allocPower(a)
 	for _, m := range vmActions {
-		cmd := a.Leaf(m.action+" ALLOC [TASK]", m.short, "TASK is optional if the group has one task.",
-			func(ctx context.Context, args []string) error {
-				c, err := a.API()
-				if err != nil {
-					return err
-				}
+		cmd := a.Remote(m.action+" ALLOC [TASK]", m.short, "TASK is optional if the group has one task.",
+			func(ctx context.Context, c *client.Client, args []string) error {
 				req := &berthv1.ControlAllocRequest{AllocId: args[0], Action: m.action}
 				if len(args) > 1 {
 					req.Task = args[1]
@@ -98,15 +95,10 @@ func AllocSnapshots(a *cli.App) *cobra.Command {
 }
 
 func allocSnapshotCreate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	req := &berthv1.SnapshotAllocRequest{}
-	cmd := a.Leaf("create ALLOC NAME", "Create a snapshot of a VM",
+	cmd := a.Remote("create ALLOC NAME", "Create a snapshot of a VM",
 		"The snapshot has all writable disks and volumes, the UEFI variables and the TPM state, at one instant. The VM keeps running. Without -consistent, the snapshot is crash-consistent.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req.AllocId, req.Name = args[0], args[1]
 			ctx, cancel := context.WithTimeout(ctx, storage.VolumeTimeout) // some pools copy each volume
 			defer cancel()
@@ -115,39 +107,29 @@ func allocSnapshotCreate(a *cli.App) *cobra.Command {
 				return err
 			}
 			a.Warn(snapshot.GetWarnings())
-			return a.Show(&o, snapshot, func() error {
-				a.Printf("Created snapshot %s of %s. Revert with: %s %s\n", snapshot.GetName(), cli.Named(a, args[0]), hint(a, "snapshot revert", args[0]), snapshot.GetName())
-				return nil
-			})
+			return a.Report(snapshot, "Created snapshot %s of %s. Revert with: %s %s", snapshot.GetName(), cli.Named(a, args[0]), hint(a, "snapshot revert", args[0]), snapshot.GetName())
 		})
 	cli.RegisterTask(cmd, &req.Task, "the only task")
 	cmd.Flags().StringVar(&req.Description, "description", "", "`text` that describes the snapshot")
 	cmd.Flags().BoolVar(&req.Memory, "memory", false, "include memory, so that a revert resumes the VM instead of rebooting it")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the snapshot")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func allocSnapshotList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var task string
-	cmd := a.Leaf("list ALLOC", "List the snapshots of a VM", "",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("list ALLOC", "List the snapshots of a VM", "",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: args[0], Task: task})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, r.GetSnapshots(), func() error { return printSnapshots(a, r.GetSnapshots()) })
+			return cli.ShowList(a, r.GetSnapshots(), func() error { return printSnapshots(a, r.GetSnapshots()) })
 		})
 	cli.RegisterTask(cmd, &task, "the only task")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) error {
@@ -178,16 +160,12 @@ func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) error {
 func allocSnapshotRevert(a *cli.App) *cobra.Command {
 	var task string
 	var yes, disksOnly bool
-	cmd := a.Leaf("revert ALLOC NAME", "Revert a VM to a snapshot",
+	cmd := a.Remote("revert ALLOC NAME", "Revert a VM to a snapshot",
 		"Discards all data written since the snapshot. The VM resumes if the snapshot includes memory, and reboots otherwise. "+
 			"A stopped VM stays off. A VM of the kind vm returns to the snapshot's size, disks, networks and firmware, and disks that were added since go to the recycle bin. "+
 			"A job's VM keeps its settings and those disks. "+
 			"Memory cannot be loaded after the VM's devices, vCPUs or memory size have changed; use -disks-only then.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := checkUnprotected(a, "revert"); err != nil {
 				return err
 			}
@@ -215,12 +193,8 @@ func allocSnapshotRevert(a *cli.App) *cobra.Command {
 
 func allocSnapshotDelete(a *cli.App) *cobra.Command {
 	var task string
-	cmd := a.Leaf("delete ALLOC NAME", "Delete a snapshot of a VM", "The VM is not affected.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("delete ALLOC NAME", "Delete a snapshot of a VM", "The VM is not affected.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if _, err := c.Allocs.DeleteAllocSnapshot(ctx, &berthv1.DeleteAllocSnapshotRequest{AllocId: args[0], Task: task, Name: args[1]}); err != nil {
 				return err
 			}

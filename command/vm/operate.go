@@ -159,7 +159,6 @@ func exportCandidates(vm *berthv1.VMInfo) []string {
 }
 
 func vmDelete(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var yes, detach, force bool
 	cmd := vmLeaf(a, "delete VM", "Delete a VM",
 		"Moves the VM's disks to the recycle bin with their snapshots, and releases its addresses. Attached volumes and backups remain. The VM of a job is deleted with its job.",
@@ -189,7 +188,7 @@ func vmDelete(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			return a.Show(&o, vm, func() error {
+			return a.Show(vm, func() error {
 				undo := ""
 				if vm.GetKind() == "job" {
 					undo = " To get the disks back, run: " + a.Qualify(vm.GetNamespace(), "berth recycle list")
@@ -206,8 +205,7 @@ func vmDelete(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&force, "force", false, "cut the power first, instead of waiting for the guest to shut down; it loses unsaved data")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // cutPower stops a VM without a shutdown, and waits until it is off.

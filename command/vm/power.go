@@ -32,18 +32,13 @@ var powerCommands = []struct{ name, action, short, long, doing, done string }{
 func allocPower(a *cli.App) []*cobra.Command {
 	commands := make([]*cobra.Command, 0, len(powerCommands))
 	for _, p := range powerCommands {
-		var o cli.Output
 		var detach bool
 		var timeout time.Duration
 		var cmd *cobra.Command
 		req := &berthv1.PowerAllocRequest{Action: p.action}
-		cmd = a.Leaf(p.name+" ALLOC", p.short, p.long, func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		cmd = a.Remote(p.name+" ALLOC", p.short, p.long, func(ctx context.Context, c *client.Client, args []string) error {
 			if a.VM != nil && args[0] == "" { // preparePower has changed the VM's definition
-				return showResult(ctx, a, &o, nil, func() error { a.Printf("%s %s (on no host).\n", p.doing, a.VM.GetName()); return nil })
+				return showResult(ctx, a, nil, func() error { a.Printf("%s %s (on no host).\n", p.doing, a.VM.GetName()); return nil })
 			}
 			if req.AllocId = args[0]; cmd.Flags().Changed("grace") {
 				req.Timeout = durationpb.New(timeout)
@@ -57,7 +52,7 @@ func allocPower(a *cli.App) []*cobra.Command {
 			if err != nil {
 				return err
 			}
-			return showResult(ctx, a, &o, alloc, func() error {
+			return showResult(ctx, a, alloc, func() error {
 				at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
 				if a.VM == nil {
 					at = ui.ShortID(alloc.GetId()) + " " + at
@@ -71,7 +66,7 @@ func allocPower(a *cli.App) []*cobra.Command {
 			cmd.Flags().DurationVar(&timeout, "grace", 0, "time that the guest has to shut down (default: the task's kill_timeout)")
 		}
 		cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
-		o.Register(cmd)
+		a.WithOutput(cmd)
 		cmd.ValidArgsFunction = a.CompleteAllocs
 		commands = append(commands, cmd)
 	}

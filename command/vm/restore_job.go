@@ -41,7 +41,7 @@ func findBackup(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) (
 
 // restoreAsJob starts a job from a backup: as the same VM under the job's original name, and
 // otherwise as a clone.
-func restoreAsJob(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.BackupRef, name string, o *cli.Output, w *follow.WatchFlags) error {
+func restoreAsJob(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.BackupRef, name string, w *follow.WatchFlags) error {
 	ref.Definition = true
 	b, err := findBackup(ctx, c, ref)
 	if err != nil {
@@ -52,10 +52,10 @@ func restoreAsJob(ctx context.Context, a *cli.App, c *client.Client, ref *berthv
 	clone := func() error {
 		if owned || storage.HasVMVolumes(b.GetJob().GroupNamed(b.GetGroup())) {
 			stream, err := c.VMs.RestoreVM(ctx, &berthv1.RestoreVMRequest{Namespace: c.Namespace(), Name: name, Backup: ref})
-			return followNewVM(ctx, a, c, vmWaitFlagsOf(w, o), stream, err)
+			return followNewVM(ctx, a, c, vmWaitFlagsOf(w), stream, err)
 		}
 		from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Backup{Backup: ref}, Description: "disks of a backup"}
-		return runClone(ctx, a, c, from, name, func(b *berthv1.Backup) (*berthv1.Job, string, string) { return b.GetJob(), b.GetGroup(), b.GetTask() }, o, w)
+		return runClone(ctx, a, c, from, name, func(b *berthv1.Backup) (*berthv1.Job, string, string) { return b.GetJob(), b.GetGroup(), b.GetTask() }, w)
 	}
 	if vm := b.Instance(); owned || vm.GetJob() != name || vm.GetNamespace() != c.Namespace() {
 		return clone()
@@ -64,10 +64,10 @@ func restoreAsJob(ctx context.Context, a *cli.App, c *client.Client, ref *berthv
 	if err != nil {
 		return err
 	}
-	if err := storage.RestoreLostVolumes(ctx, a, c, ref, b, o); err != nil {
+	if err := storage.RestoreLostVolumes(ctx, a, c, ref, b); err != nil {
 		return err
 	}
-	f := progress.New(a, o)
+	f := progress.New(a)
 	if f.Backup = b; b.GetJob() == nil || len(b.GetJob().GroupNamed(b.GetGroup()).DiskNames(b.GetTask())) > 0 { // an older agent omits the job
 		if err := f.Follow(c.Backups.StageBackup(ctx, ref)); problem.Is(err, problem.Unsupported) {
 			a.Warn([]string{"the VM is restored as a clone, with a new identity: " + problem.From(err).Reason})
@@ -89,8 +89,8 @@ func restoreAsJob(ctx context.Context, a *cli.App, c *client.Client, ref *berthv
 	if err != nil {
 		return err
 	}
-	if o.Structured() {
-		return a.Show(o, r, nil)
+	if a.Structured() {
+		return a.Show(r, nil)
 	}
 	a.Warn(r.GetWarnings())
 	a.Printf("Restoring %s from backup %s.\n", b.Instance().Instance(), b.GetId())

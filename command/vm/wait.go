@@ -27,15 +27,14 @@ const (
 
 // vmWaitFlags are the flags of a command that creates or changes a VM.
 type vmWaitFlags struct {
-	cli.Output
 	detach bool
 	wait   time.Duration
 }
 
-func (w *vmWaitFlags) register(cmd *cobra.Command) {
+func (w *vmWaitFlags) register(a *cli.App, cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&w.detach, "detach", false, "do not wait for the VM")
 	cmd.Flags().DurationVar(&w.wait, "wait", defaultVMWait, "maximum `duration` to wait for the VM")
-	w.Register(cmd)
+	a.WithOutput(cmd)
 }
 
 // pollVM calls check with a VM's state until it is done, and with nil once the VM does not exist.
@@ -89,7 +88,7 @@ func awaitDeletion(ctx context.Context, a *cli.App, c *client.Client, old *berth
 // awaitVM waits until a VM has applied its definition, and prints its progress. It then prints the VM, or calls text.
 // With -detach, it calls text immediately.
 func awaitVM(ctx context.Context, a *cli.App, c *client.Client, name string, w *vmWaitFlags, text func(*berthv1.VMInfo)) error {
-	s := &vmWatcher{App: a, c: c, quiet: w.Structured() || w.detach, began: time.Now(), restarts: map[string]uint32{}}
+	s := &vmWatcher{App: a, c: c, quiet: a.Structured() || w.detach, began: time.Now(), restarts: map[string]uint32{}}
 	err := pollVM(ctx, a, c, name, w.wait, func(vm *berthv1.VMInfo) (bool, error) {
 		if s.last = vm; vm == nil || vm.GetState() == berthv1.VMDeleting {
 			return true, problem.New(problem.Conflict, "", "VM %s was deleted meanwhile", name)
@@ -102,7 +101,7 @@ func awaitVM(ctx context.Context, a *cli.App, c *client.Client, name string, w *
 	if err != nil {
 		return err
 	}
-	return a.Show(&w.Output, s.last, func() error { text(s.last); return nil })
+	return a.Show(s.last, func() error { text(s.last); return nil })
 }
 
 // vmWatcher follows a VM that is being created or changed.

@@ -6,19 +6,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) caStatus() *cobra.Command {
-	var o cli.Output
 	cmd := a.ClusterLeaf("status", "Show the CA and the progress of its rotation", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
 		ca, err := c.GetCA(ctx, &berthv1.GetCARequest{})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, ca, func() error {
+		return a.Show(ca, func() error {
 			a.Printf("Fingerprint  %s\nExpires      %s\n", ca.GetFingerprint(), formatExpiry(ca.GetExpireTime()))
 			for _, s := range ca.GetRevokedServers() {
 				a.Printf("Revoked      server %s (%s)\n", s.GetName(), ui.ShortID(s.GetId()))
@@ -31,8 +29,7 @@ func (a *app) caStatus() *cobra.Command {
 			return nil
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) caExport() *cobra.Command {

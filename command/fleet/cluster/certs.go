@@ -12,13 +12,12 @@ import (
 )
 
 func (a *app) certList() *cobra.Command {
-	var o cli.Output
 	cmd := a.ClusterLeaf("list", "List node certificates", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
 		r, err := c.ListCertificates(ctx, &berthv1.ListCertificatesRequest{})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, r.GetCertificates(), func() error {
+		return cli.ShowList(a.App, r.GetCertificates(), func() error {
 			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "CA", Drop: 1})
 			for _, cert := range r.GetCertificates() {
 				t.Add(ui.ShortID(cert.GetNodeId()), cert.GetNodeName(), ui.Status(certStatus(cert)), formatExpiry(cert.GetExpireTime()), cert.GetCa()[:min(8, len(cert.GetCa()))])
@@ -26,8 +25,7 @@ func (a *app) certList() *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func certStatus(cert *berthv1.NodeCertificate) string {

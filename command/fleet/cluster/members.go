@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -19,17 +20,12 @@ func MemberCommands(core *cli.App) []*cobra.Command {
 }
 
 func (a *app) serverList() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List the servers", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List the servers", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		r, err := c.Status.GetMembers(ctx, &berthv1.GetMembersRequest{})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, r.GetMembers(), func() error {
+		return cli.ShowList(a.App, r.GetMembers(), func() error {
 			t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATE"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "AUTH", Drop: 1}, ui.Column{Title: "GRPC", Drop: 2},
 				ui.Column{Title: "HTTP", Drop: 5}, ui.Column{Title: "RAFT", Drop: 4}, ui.Column{Title: "GOSSIP", Drop: 6}, ui.Column{Title: "VERSION", Drop: 3}, ui.Column{Title: "REGION", Drop: 7})
 			for _, m := range r.GetMembers() {
@@ -42,18 +38,13 @@ func (a *app) serverList() *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) serverJoin() *cobra.Command {
-	return a.Leaf("join ADDRESS...", "Join the server at -addr to a cluster", "ADDRESS is the gossip address of a server in that cluster, as host:port (default port 7463).",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	return a.Remote("join ADDRESS...", "Join the server at -addr to a cluster", "ADDRESS is the gossip address of a server in that cluster, as host:port (default port 7463).",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Status.JoinServers(ctx, &berthv1.JoinServersRequest{Addresses: args})
 			if err != nil {
 				return err
@@ -65,12 +56,8 @@ func (a *app) serverJoin() *cobra.Command {
 
 func (a *app) serverLeave() *cobra.Command {
 	var yes bool
-	cmd := a.Leaf("leave", "Permanently remove the server at -addr from the cluster", "The server transfers leadership, leaves the Raft configuration and exits. Agents reconnect to the other servers.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("leave", "Permanently remove the server at -addr from the cluster", "The server transfers leadership, leaves the Raft configuration and exits. Agents reconnect to the other servers.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			if err := a.Confirm(yes, "Permanently remove this server from the cluster?"); err != nil {
 				return err
 			}

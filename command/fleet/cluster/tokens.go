@@ -13,7 +13,6 @@ import (
 )
 
 func (a *app) joinTokenCreate() *cobra.Command {
-	var o cli.Output
 	var ttl time.Duration
 	req := &berthv1.CreateJoinTokenRequest{}
 	cmd := a.ClusterLeaf("create", "Create a join token",
@@ -24,7 +23,7 @@ func (a *app) joinTokenCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
+			return a.Show(r, func() error {
 				a.Note("Run `berth cluster join TOKEN` on the %s before %s, with this token:", r.GetToken().GetRole(), formatExpiry(r.GetToken().GetExpireTime()))
 				a.Printf("%s\n", r.GetSecret())
 				return nil
@@ -33,18 +32,16 @@ func (a *app) joinTokenCreate() *cobra.Command {
 	cmd.Flags().StringVar(&req.Role, "role", "agent", "`role` of the joining host: agent or server")
 	cmd.Flags().DurationVar(&ttl, "ttl", 0, "`duration` until the token expires (default 24h for agents, 1h for servers)")
 	cmd.Flags().StringVar(&req.Node, "node", "", "create a single-use token for a `node` whose certificate is expired, revoked or lost")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) joinTokenList() *cobra.Command {
-	var o cli.Output
 	cmd := a.ClusterLeaf("list", "List join tokens", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
 		r, err := c.ListJoinTokens(ctx, &berthv1.ListJoinTokensRequest{})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, r.GetTokens(), func() error {
+		return cli.ShowList(a.App, r.GetTokens(), func() error {
 			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "NODE"})
 			for _, token := range r.GetTokens() {
 				t.Add(token.GetId(), token.GetRole(), formatExpiry(token.GetExpireTime()), ui.ShortID(token.GetNodeId()))
@@ -52,8 +49,7 @@ func (a *app) joinTokenList() *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) joinTokenDelete() *cobra.Command {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -93,19 +94,14 @@ func (a *app) printIndented(lines []string) {
 }
 
 func (a *app) nodeClear() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("clear NODE [CONDITION...]", "Clear node conditions that came from the kernel log",
+	cmd := a.Remote("clear NODE [CONDITION...]", "Clear node conditions that came from the kernel log",
 		"Without CONDITION, clears all of them. A new kernel message starts a condition again. Other conditions end when their cause is fixed.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Nodes.ClearNodeConditions(ctx, &berthv1.ClearNodeConditionsRequest{NodeId: args[0], Types: args[1:]})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
+			return a.Show(r, func() error {
 				if len(r.GetCleared()) == 0 {
 					a.Printf("Node %s has no conditions from the kernel log.\n", args[0])
 					return nil
@@ -114,20 +110,14 @@ func (a *app) nodeClear() *cobra.Command {
 				return nil
 			})
 		})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) nodeCrashes() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("crashes [SIGNATURE]", "List kernel crashes, grouped by signature",
+	cmd := a.Remote("crashes [SIGNATURE]", "List kernel crashes, grouped by signature",
 		"Agents summarize the dumps of pstore and kdump, and report the latest 4 of each node. With SIGNATURE or a prefix of one, shows the nodes and the latest stack trace.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Nodes.ListCrashGroups(ctx, &berthv1.ListCrashGroupsRequest{Signature: strings.Join(args, "")})
 			if err != nil {
 				return err
@@ -135,7 +125,7 @@ func (a *app) nodeCrashes() *cobra.Command {
 			if len(args) > 0 && len(r.GetGroups()) == 0 {
 				return problem.New(problem.NotFound, "", "no kernel crash has the signature %q", args[0]).WithRemedy("run berth node crashes")
 			}
-			return cli.ShowList(a.App, &o, r.GetGroups(), func() error {
+			return cli.ShowList(a.App, r.GetGroups(), func() error {
 				if len(args) == 0 {
 					return a.listCrashes(r.GetGroups())
 				}
@@ -145,8 +135,7 @@ func (a *app) nodeCrashes() *cobra.Command {
 				return nil
 			})
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) listCrashes(groups []*berthv1.CrashGroup) error {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -17,41 +18,29 @@ func (a *app) nodeDevice() *cobra.Command {
 }
 
 func (a *app) deviceList() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list NODE", "List the devices that a node offers", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list NODE", "List the devices that a node offers", "", func(ctx context.Context, c *client.Client, args []string) error {
 		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
 		if err != nil {
 			return err
 		}
 		devices := n.GetHardware().GetDevices()
-		return cli.ShowList(a.App, &o, devices, func() error { return a.printDeviceList(devices) })
+		return cli.ShowList(a.App, devices, func() error { return a.printDeviceList(devices) })
 	})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) deviceStats() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("stats NODE", "Show the utilization of a node's GPUs", "The agent samples NVIDIA GPUs and MIG instances every 2 seconds.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("stats NODE", "Show the utilization of a node's GPUs", "The agent samples NVIDIA GPUs and MIG instances every 2 seconds.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Devices.GetDeviceStats(ctx, &berthv1.GetDeviceStatsRequest{NodeId: args[0]})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, r.GetDevices(), func() error { return a.printDeviceStats(r.GetDevices()) })
+			return cli.ShowList(a.App, r.GetDevices(), func() error { return a.printDeviceStats(r.GetDevices()) })
 		})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
@@ -78,7 +67,6 @@ func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
 }
 
 func (a *app) devicePartition() *cobra.Command {
-	var o cli.Output
 	var whole bool
 	cmd := a.Leaf("partition NODE GPU [PROFILE...]", "Divide an idle GPU into MIG instances",
 		"GPU is a PCI address or UUID. Each PROFILE, such as 3g.40gb, creates one MIG instance. The GPU's existing instances are destroyed. Tasks on other GPUs keep running. The agent recreates the layout after a reboot.",
@@ -94,12 +82,11 @@ func (a *app) devicePartition() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, r.GetDevices(), func() error { return a.printDeviceList(r.GetDevices()) })
+			return cli.ShowList(a.App, r.GetDevices(), func() error { return a.printDeviceList(r.GetDevices()) })
 		})
 	cmd.Flags().BoolVar(&whole, "whole", false, "disable MIG and offer the whole GPU")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printDeviceList(devices []*berthv1.Device) error {

@@ -17,7 +17,6 @@ const defaultDrainDeadline = time.Hour
 
 // drainFlags are the flags of `node drain`.
 type drainFlags struct {
-	cli.Output
 	enable, disable, keepIneligible bool
 	deadline                        time.Duration
 	noDeadline, force, ignoreSystem bool
@@ -51,7 +50,7 @@ func (a *app) nodeDrain() *cobra.Command {
 	flags.BoolVar(&f.detach, "detach", false, "do not wait until the node is empty")
 	flags.BoolVar(&f.monitor, "monitor", false, "watch a drain in progress without changing it")
 	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
-	f.Register(cmd)
+	a.WithOutput(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
 	return cmd
 }
@@ -108,7 +107,7 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 			return err
 		}
 	}
-	w := &drainWatch{app: a, client: c, quiet: f.Structured(), remaining: map[string]*berthv1.Alloc{}, printed: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
+	w := &drainWatch{app: a, client: c, quiet: a.Structured(), remaining: map[string]*berthv1.Alloc{}, printed: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
 	if !f.disable && !f.detach {
 		if err := w.begin(ctx, n); err != nil { // before the first allocation moves
 			return err
@@ -121,13 +120,13 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 	}
 	switch {
 	case f.disable:
-		return a.Show(&f.Output, n, func() error { a.printDrainDisabled(n); return nil })
+		return a.Show(n, func() error { a.printDrainDisabled(n); return nil })
 	case f.detach:
-		return a.Show(&f.Output, n, func() error { a.printDrain(n); return nil })
+		return a.Show(n, func() error { a.printDrain(n); return nil })
 	}
 	n, err = w.run(ctx, n)
-	if f.Structured() && n != nil {
-		if serr := a.Show(&f.Output, n, nil); serr != nil {
+	if a.Structured() && n != nil {
+		if serr := a.Show(n, nil); serr != nil {
 			return serr
 		}
 	}

@@ -314,10 +314,7 @@ func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, allocs []*
 
 // describeMigrations describes the live migrations in progress, or returns "".
 func (w *drainWatch) describeMigrations(ctx context.Context, allocs []*berthv1.Alloc) (string, error) {
-	all, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-		r, err := w.client.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Namespace: allocs[0].GetNamespace(), Job: allocs[0].GetJob(), PageToken: token})
-		return r.GetAllocs(), r.GetNextPageToken(), err
-	})
+	all, err := client.All(ctx, w.client.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Namespace: allocs[0].GetNamespace(), Job: allocs[0].GetJob()}, (*berthv1.ListAllocsResponse).GetAllocs)
 	if err != nil {
 		return "", err
 	}

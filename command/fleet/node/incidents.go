@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -27,25 +28,19 @@ func IncidentCommands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) incidentList() *cobra.Command {
-	var o cli.Output
 	var all bool
 	q := &berthv1.ListIncidentsRequest{}
-	cmd := a.Leaf("list", "List incidents, newest first", "DURATION is the time to recover of a resolved incident.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List incidents, newest first", "DURATION is the time to recover of a resolved incident.", func(ctx context.Context, c *client.Client, _ []string) error {
 		q.Active = !all
 		resp, err := c.Incidents.ListIncidents(ctx, q)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, resp.GetIncidents(), func() error { return a.printIncidents(resp.GetIncidents(), all) })
+		return cli.ShowList(a.App, resp.GetIncidents(), func() error { return a.printIncidents(resp.GetIncidents(), all) })
 	})
 	cmd.Flags().BoolVar(&all, "all", false, "include resolved and closed incidents")
 	cmd.Flags().StringVar(&q.Node, "node", "", "only incidents of the node with this `name`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printIncidents(incidents []*berthv1.Incident, all bool) error {
@@ -83,7 +78,6 @@ func incidentID(text string) (uint32, error) {
 }
 
 func (a *app) incidentView(use, short, long string, show func(*berthv1.Incident)) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
 		id, err := incidentID(args[0])
 		if err != nil {
@@ -97,10 +91,9 @@ func (a *app) incidentView(use, short, long string, show func(*berthv1.Incident)
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, in, func() error { show(in); return nil })
+		return a.Show(in, func() error { show(in); return nil })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printIncident(in *berthv1.Incident) {
@@ -147,7 +140,6 @@ func (a *app) printEvidence(in *berthv1.Incident) {
 }
 
 func (a *app) incidentClose() *cobra.Command {
-	var o cli.Output
 	q := &berthv1.CloseIncidentRequest{}
 	cmd := a.Leaf("close ID", "Close an incident and return its node to service",
 		"Stops the remediation and cancels its drain. An operator's drain stays, and so does the taint of a condition that is still present.",
@@ -163,7 +155,7 @@ func (a *app) incidentClose() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, in, func() error {
+			return a.Show(in, func() error {
 				a.Printf("Incident %d of %s is %s.\n", in.GetId(), in.GetNodeName(), in.GetState())
 				for _, f := range in.GetFaults() {
 					if f.GetClearTime() == nil {
@@ -174,6 +166,5 @@ func (a *app) incidentClose() *cobra.Command {
 			})
 		})
 	cmd.Flags().StringVar(&q.Note, "note", "", "`text` to record in the timeline")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

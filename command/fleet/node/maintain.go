@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/fleet/fleetkind"
@@ -166,14 +167,10 @@ func (a *app) maintainCancel() *cobra.Command {
 }
 
 func (a *app) maintainSkip() *cobra.Command {
-	return a.Leaf("skip NAME NODE...", "Leave nodes out of a maintenance",
+	return a.Remote("skip NAME NODE...", "Leave nodes out of a maintenance",
 		"Stops the node's job, if one runs. A node that a job or a reboot may have changed stays ineligible. The maintenance continues if no other node has failed.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
-			err = a.editMaintenance(ctx, args[0], func(spec *berthv1.Maintenance, status *berthv1.MaintenanceStatus) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
+			err := a.editMaintenance(ctx, args[0], func(spec *berthv1.Maintenance, status *berthv1.MaintenanceStatus) error {
 				for _, name := range args[1:] {
 					// An active node may have been removed from the cluster.
 					if !slices.ContainsFunc(status.GetActive(), func(n *berthv1.NodeMaintenance) bool { return n.GetName() == name }) && !slices.Contains(spec.GetNodes(), name) {

@@ -21,11 +21,10 @@ import (
 )
 
 func (a *app) maintainStatus() *cobra.Command {
-	var o cli.Output
 	var monitor bool
 	cmd := a.Leaf("status [NAME]", "Show the progress of a maintenance", "Without NAME, lists all maintenances.", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if monitor && (len(args) == 0 || o.Structured()) {
+		if monitor && (len(args) == 0 || a.Structured()) {
 			return cli.UsageError(cmd, "-monitor needs NAME, and prints only text")
 		}
 		c, err := a.API()
@@ -33,7 +32,7 @@ func (a *app) maintainStatus() *cobra.Command {
 		case err != nil:
 			return err
 		case len(args) == 0:
-			return a.listMaintenances(cmd.Context(), c, &o)
+			return a.listMaintenances(cmd.Context(), c)
 		case monitor:
 			return a.followMaintenance(cmd.Context(), args[0])
 		}
@@ -41,22 +40,18 @@ func (a *app) maintainStatus() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error { return a.printMaintenance(r) })
+		return a.Show(r, func() error { return a.printMaintenance(r) })
 	}
 	cmd.Flags().BoolVar(&monitor, "monitor", false, "print each step until the maintenance stops, and exit as start does")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func (a *app) listMaintenances(ctx context.Context, c *client.Client, o *cli.Output) error {
-	all, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
-		resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: fleetkind.Maintenance.Name, PageToken: token})
-		return resp.GetResources(), resp.GetNextPageToken(), err
-	})
+func (a *app) listMaintenances(ctx context.Context, c *client.Client) error {
+	all, err := cli.Resources(ctx, c, fleetkind.Maintenance.Name)
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a.App, o, all, func() error {
+	return cli.ShowList(a.App, all, func() error {
 		if len(all) == 0 {
 			a.Printf("No maintenances. Start one with: berth node maintain start\n")
 			return nil

@@ -30,37 +30,32 @@ func Commands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) nodeStatus() *cobra.Command {
-	var o cli.Output
 	var long bool
 	var filter string
 	cmd := a.Leaf("status [NODE]", "Show a node and its allocations",
 		"NODE is a name, an ID or a unique ID prefix. Without NODE, lists all nodes.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
-				return a.listNodes(ctx, &o, filter, long)
+				return a.listNodes(ctx, filter, long)
 			}
-			return Show(ctx, a.App, &o, args[0], long)
+			return Show(ctx, a.App, args[0], long)
 		})
 	cli.RegisterFilter(cmd, &filter, `status == "ready"`)
 	cli.RegisterLong(cmd, &long)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func (a *app) listNodes(ctx context.Context, o *cli.Output, filter string, long bool) error {
+func (a *app) listNodes(ctx context.Context, filter string, long bool) error {
 	c, err := a.API()
 	if err != nil {
 		return err
 	}
-	nodes, err := cli.Collect(func(token string) ([]*berthv1.Node, string, error) {
-		r, err := c.Nodes.ListNodes(ctx, &berthv1.ListNodesRequest{Filter: filter, PageToken: token})
-		return r.GetNodes(), r.GetNextPageToken(), err
-	})
+	nodes, err := client.All(ctx, c.Nodes.ListNodes, &berthv1.ListNodesRequest{Filter: filter}, (*berthv1.ListNodesResponse).GetNodes)
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a.App, o, nodes, func() error {
+	return cli.ShowList(a.App, nodes, func() error {
 		if len(nodes) == 0 {
 			a.Printf("No nodes. Run `berth agent` on a host to add one.\n")
 			return nil
@@ -127,7 +122,7 @@ func healthyDrivers(n *berthv1.Node) []string {
 }
 
 // Show prints the status of the node with the given name or ID prefix.
-func Show(ctx context.Context, core *cli.App, o *cli.Output, name string, long bool) error {
+func Show(ctx context.Context, core *cli.App, name string, long bool) error {
 	a := &app{core}
 	c, err := a.API()
 	if err != nil {
@@ -137,11 +132,8 @@ func Show(ctx context.Context, core *cli.App, o *cli.Output, name string, long b
 	if err != nil {
 		return err
 	}
-	return a.Show(o, n, func() error {
-		allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-			r, err := c.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Namespace: "*", NodeId: n.GetId(), PageToken: token})
-			return r.GetAllocs(), r.GetNextPageToken(), err
-		})
+	return a.Show(n, func() error {
+		allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Namespace: "*", NodeId: n.GetId()}, (*berthv1.ListAllocsResponse).GetAllocs)
 		if err != nil {
 			return err
 		}
@@ -281,12 +273,8 @@ func nodeToRemove(ctx context.Context, c *client.Client, ref string) (*berthv1.N
 
 func (a *app) nodeRemove() *cobra.Command {
 	var yes bool
-	cmd := a.Leaf("remove NODE", "Remove a node that is permanently down", "If the node returns, it registers again.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("remove NODE", "Remove a node that is permanently down", "If the node returns, it registers again.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			n, err := nodeToRemove(ctx, c, args[0])
 			if err != nil {
 				return err

@@ -20,7 +20,6 @@ func formatTaint(t *berthv1.Taint) string {
 }
 
 func (a *app) nodeTaint() *cobra.Command {
-	var o cli.Output
 	var add, remove []string
 	cmd := a.Leaf("taint NODE", "Add or remove node taints",
 		"A taint is key=value:effect. With keep_off (the default), only jobs that tolerate the taint are placed on the node. With avoid, other jobs are placed there only if they fit nowhere else. "+
@@ -38,7 +37,7 @@ func (a *app) nodeTaint() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, n, func() error {
+		return a.Show(n, func() error {
 			if len(n.GetTaints())+len(n.GetOperatorTaints()) == 0 {
 				a.Printf("%s has no taints.\n", cli.NodeLabel(n.GetName(), n.GetId()))
 			}
@@ -48,9 +47,8 @@ func (a *app) nodeTaint() *cobra.Command {
 	}
 	cmd.Flags().StringArrayVar(&add, "add", nil, "`taint` to add, key=value:effect; repeatable")
 	cmd.Flags().StringArrayVar(&remove, "remove", nil, "`taint` to remove, key or key=value; repeatable")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printTaints(n *berthv1.Node) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/bytesize"
@@ -16,25 +17,19 @@ import (
 )
 
 func (a *app) nodeTopology() *cobra.Command {
-	var o cli.Output
 	var long bool
-	cmd := a.Leaf("topology NODE", "Show a node's NUMA cells and devices, and their allocations",
+	cmd := a.Remote("topology NODE", "Show a node's NUMA cells and devices, and their allocations",
 		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Resources shown as free are available to new allocations. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			usage, err := c.Nodes.GetNodeUsage(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, usage, func() error { return a.printTopology(usage, long) })
+			return a.Show(usage, func() error { return a.printTopology(usage, long) })
 		})
 	cli.RegisterLong(cmd, &long)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printTopology(u *berthv1.NodeUsage, long bool) error {

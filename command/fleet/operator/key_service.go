@@ -11,14 +11,12 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) keyringWrap() *cobra.Command {
-	var o cli.Output
 	var caFile string
 	var cmd *cobra.Command
 	flags := &berthv1.KeyService{}
@@ -53,7 +51,7 @@ func (a *app) keyringWrap() *cobra.Command {
 			if service.GetUrl() == "" || service.GetKey() == "" {
 				return problem.New(problem.Invalid, "", "the cluster has no key service yet").WithRemedy("specify -url, -key and -service-token-file")
 			}
-			err = a.setKeyService(ctx, &o, &berthv1.SetKeyServiceRequest{Service: service})
+			err = a.setKeyService(ctx, &berthv1.SetKeyServiceRequest{Service: service})
 			if err == nil && before.GetKeyService() == nil {
 				a.Note("The previous key files may be recoverable from the disks. Replace the secret that they held with: berth cluster secret rotate")
 			}
@@ -65,22 +63,19 @@ func (a *app) keyringWrap() *cobra.Command {
 	cmd.Flags().StringVar(&flags.Namespace, "service-namespace", "", "`namespace` in the service")
 	cmd.Flags().StringVar(&flags.TokenFile, "service-token-file", "", "absolute `path` on every server of a file with its token; keep it off the server's disk")
 	cmd.Flags().StringVar(&caFile, "service-ca-file", "", "local PEM `file` with the service's CA; initially the servers' system CAs")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) keyringUnwrap() *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("unwrap", "Store the servers' key files in plain text again", "Running servers do not need the key service for this.",
 		func(ctx context.Context, _ []string) error {
-			return a.setKeyService(ctx, &o, &berthv1.SetKeyServiceRequest{Unwrap: true})
+			return a.setKeyService(ctx, &berthv1.SetKeyServiceRequest{Unwrap: true})
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // setKeyService fails unless every server has applied the change.
-func (a *app) setKeyService(ctx context.Context, o *cli.Output, q *berthv1.SetKeyServiceRequest) error {
+func (a *app) setKeyService(ctx context.Context, q *berthv1.SetKeyServiceRequest) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -89,7 +84,7 @@ func (a *app) setKeyService(ctx context.Context, o *cli.Output, q *berthv1.SetKe
 	if err != nil {
 		return err
 	}
-	if err := a.Show(o, status, func() error { return a.printKeyFiles(status) }); err != nil {
+	if err := a.Show(status, func() error { return a.printKeyFiles(status) }); err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(status.GetKeyFiles(), func(f *berthv1.KeyFileStatus) bool { return f.GetError() != "" || f.GetWrapped() == q.GetUnwrap() }); i >= 0 {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -17,44 +18,32 @@ func (a *app) keyringCommands() *cobra.Command {
 }
 
 func (a *app) keyringStatus() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status", "Show the keys, and whether variables are encrypted", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status", "Show the keys, and whether variables are encrypted", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		status, err := c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, status, func() error { return a.printKeyring(status) })
+		return a.Show(status, func() error { return a.printKeyring(status) })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) keyringRotate() *cobra.Command {
-	var o cli.Output
 	var revoke bool
-	cmd := a.Leaf("rotate", "Create a new key and re-encrypt all variables",
+	cmd := a.Remote("rotate", "Create a new key and re-encrypt all variables",
 		"Tasks keep running and receive new identity tokens. Existing snapshots and backups remain usable.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			status, err := c.Keyring.RotateKeyring(ctx, &berthv1.RotateKeyringRequest{Revoke: revoke})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, status, func() error {
+			return a.Show(status, func() error {
 				a.Printf("Rotated the keyring. ")
 				return a.printKeyring(status)
 			})
 		})
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "remove the previous keys from the published key set (JWKS) immediately, which invalidates the identity tokens that they signed")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printKeyring(status *berthv1.KeyringStatus) error {

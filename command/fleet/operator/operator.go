@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/program"
@@ -33,17 +34,12 @@ func Commands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) raftList() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List the Raft peers and their replication lag", "A server is reachable if it is alive in gossip and answers the leader over Raft. LAG is the number of log entries that it lacks.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List the Raft peers and their replication lag", "A server is reachable if it is alive in gossip and answers the leader over Raft. LAG is the number of log entries that it lacks.", func(ctx context.Context, c *client.Client, _ []string) error {
 		r, err := c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error {
+		return a.Show(r, func() error {
 			t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "REACHABLE"}, ui.Column{Title: "LAG", Right: true, Drop: 1})
 			for _, p := range r.GetPeers() {
 				role, reachable := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
@@ -77,8 +73,7 @@ func (a *app) raftList() *cobra.Command {
 			return nil
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // findPeer finds a server by its ID, name, address or a unique ID prefix.
@@ -103,12 +98,8 @@ func findPeer(peers []*berthv1.RaftPeer, name string) (*berthv1.RaftPeer, error)
 }
 
 func (a *app) raftTransfer() *cobra.Command {
-	cmd := a.Leaf("transfer [SERVER]", "Transfer leadership to another server", "SERVER defaults to the most up-to-date follower.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("transfer [SERVER]", "Transfer leadership to another server", "SERVER defaults to the most up-to-date follower.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req := &berthv1.TransferLeadershipRequest{}
 			to := "another server"
 			if len(args) > 0 {
@@ -133,20 +124,14 @@ func (a *app) raftTransfer() *cobra.Command {
 }
 
 func (a *app) schedulerGet() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("get", "Show the scheduler settings", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("get", "Show the scheduler settings", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		cfg, err := c.Operator.GetSchedulerConfig(ctx, &berthv1.GetSchedulerConfigRequest{})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, cfg, func() error { a.printScheduler(cfg); return nil })
+		return a.Show(cfg, func() error { a.printScheduler(cfg); return nil })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
@@ -172,7 +157,6 @@ func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
 }
 
 func (a *app) schedulerSet() *cobra.Command {
-	var o cli.Output
 	var strategy string
 	var paused, preemption, fairShare bool
 	var halfLife time.Duration
@@ -219,13 +203,12 @@ func (a *app) schedulerSet() *cobra.Command {
 		if cfg, err = c.Operator.SetSchedulerConfig(ctx, req); err != nil {
 			return err
 		}
-		return a.Show(&o, cfg, func() error { a.printScheduler(cfg); return nil })
+		return a.Show(cfg, func() error { a.printScheduler(cfg); return nil })
 	}
 	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack packs allocations onto few nodes, spread balances them across nodes")
 	cmd.Flags().BoolVar(&paused, "paused", false, "pause all placement; -paused=false resumes it")
 	cmd.Flags().BoolVar(&preemption, "preemption", true, "allow higher-priority jobs to preempt running allocations; -preemption=false disables this")
 	cmd.Flags().BoolVar(&fairShare, "fair-share", false, "order jobs of equal priority by their namespace's share; -fair-share=false orders them by arrival")
 	cmd.Flags().DurationVar(&halfLife, "half-life", 0, "with fair share, also weigh the past use of namespaces and users, which counts half after this `duration`, such as 168h; 0 turns this off")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -25,7 +25,6 @@ const rebalanceHelp = "Finds moves of service allocations that would free whole 
 	"-status shows the rebalance_policy resources, which rebalance continuously, with their moves and the reason for each."
 
 func (a *app) operatorRebalance() *cobra.Command {
-	var o cli.Output
 	var plan, apply, status bool
 	var pool string
 	var maxMoves uint32
@@ -35,7 +34,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 		case status && (plan || apply || pool != "" || maxMoves > 0):
 			return cli.UsageError(cmd, "-status cannot be combined with -plan, -apply, -pool or -max-moves")
 		case status:
-			return a.rebalanceStatus(cmd.Context(), &o)
+			return a.rebalanceStatus(cmd.Context())
 		case plan == apply:
 			return cli.UsageError(cmd, "specify either -plan or -apply, or -status")
 		}
@@ -47,7 +46,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := a.Show(&o, p, func() error { return a.printRebalance(cmd.Context(), p) }); err != nil || plan {
+		if err := a.Show(p, func() error { return a.printRebalance(cmd.Context(), p) }); err != nil || plan {
 			return err
 		}
 		return a.applyRebalance(cmd.Context(), c, p.GetMoves())
@@ -57,8 +56,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 	cmd.Flags().BoolVar(&status, "status", false, "show the rebalancing policies and their moves")
 	cmd.Flags().StringVar(&pool, "pool", "", "consider only the nodes in this `pool` (default: all pools)")
 	cmd.Flags().Uint32Var(&maxMoves, "max-moves", 0, "maximum `number` of moves (default 1000)")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // applyRebalance performs the moves sequentially. Each needs the capacity that earlier ones freed,

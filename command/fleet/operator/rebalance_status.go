@@ -10,19 +10,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *app) rebalanceStatus(ctx context.Context, o *cli.Output) error {
+func (a *app) rebalanceStatus(ctx context.Context) error {
 	c, err := a.API()
 	if err != nil {
 		return err
 	}
-	policies, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
-		page, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: fleetkind.RebalancePolicy.Name, PageToken: token})
-		return page.GetResources(), page.GetNextPageToken(), err
-	})
+	policies, err := cli.Resources(ctx, c, fleetkind.RebalancePolicy.Name)
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a.App, o, policies, func() error {
+	return cli.ShowList(a.App, policies, func() error {
 		if len(policies) == 0 {
 			a.Printf("No rebalancing policies. Create a rebalance_policy with berth apply.\n")
 		}

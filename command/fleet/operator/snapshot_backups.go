@@ -17,14 +17,9 @@ import (
 )
 
 func (a *app) snapshotBackUp() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("backup", "Back up the cluster's state, keys and images to a backup target",
+	cmd := a.Remote("backup", "Back up the cluster's state, keys and images to a backup target",
 		"Creates a backup outside the schedule. The cluster_backup resource specifies the target, the passphrase and the number of backups to keep.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			b, err := c.Operator.BackUpCluster(ctx, &berthv1.BackUpClusterRequest{})
 			if err != nil {
 				return err
@@ -32,17 +27,12 @@ func (a *app) snapshotBackUp() *cobra.Command {
 			if n := b.GetMissingImageFiles(); n > 0 {
 				a.Note("Warning: the backup lacks %s that no server has. See: berth operator upgrade check", ui.Count(int(n), "image file"))
 			}
-			return a.Show(&o, b, func() error {
-				a.Printf("Created backup %s with the state and %s (%s).\n", b.GetId(), ui.Count(int(b.GetImageFiles()), "image file"), bytesize.Format(b.GetSize()))
-				return nil
-			})
+			return a.Report(b, "Created backup %s with the state and %s (%s).", b.GetId(), ui.Count(int(b.GetImageFiles()), "image file"), bytesize.Format(b.GetSize()))
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) snapshotList() *cobra.Command {
-	var o cli.Output
 	var passphraseFile string
 	cmd := a.Leaf("list [LOCATION]", "List the cluster backups at a backup target",
 		"Without LOCATION, the leader lists those at the target of the cluster_backup resource. With it, no server is needed.",
@@ -51,12 +41,11 @@ func (a *app) snapshotList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, all, func() error { return a.printBackups(all) })
+			return cli.ShowList(a.App, all, func() error { return a.printBackups(all) })
 		})
 	AddPassphraseFlag(cmd, &passphraseFile, "open LOCATION")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) listBackups(ctx context.Context, args []string, passphraseFile string) ([]*berthv1.ClusterBackup, error) {

@@ -21,12 +21,8 @@ import (
 
 func (a *app) snapshotSave() *cobra.Command {
 	var passphraseFile string
-	cmd := a.Leaf("save [FILE]", "Save a snapshot of the cluster state", "FILE defaults to berth-<time>.snap. Use - for standard output. A regular file is replaced atomically and synced. Symbolic links are followed, and a pipe is written to directly.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("save [FILE]", "Save a snapshot of the cluster state", "FILE defaults to berth-<time>.snap. Use - for standard output. A regular file is replaced atomically and synced. Symbolic links are followed, and a pipe is written to directly.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			name := time.Now().UTC().Format("berth-20060102T150405Z.snap")
 			if len(args) > 0 {
 				name = args[0]
@@ -59,16 +55,11 @@ func (a *app) snapshotSave() *cobra.Command {
 }
 
 func (a *app) snapshotRestore() *cobra.Command {
-	var o cli.Output
 	var flags SourceFlags
 	var yes bool
-	cmd := a.Leaf("restore SOURCE", "Restore the cluster state from a snapshot, or the state and the images from a backup",
+	cmd := a.Remote("restore SOURCE", "Restore the cluster state from a snapshot, or the state and the images from a backup",
 		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+SourceHelp,
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			source, err := OpenSource(ctx, a.App, args[0], flags)
 			if err != nil {
 				return err
@@ -79,7 +70,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 				if r, err = a.restoreState(ctx, c, source, yes); err != nil {
 					return err
 				}
-				if !o.Structured() {
+				if !a.Structured() {
 					a.Printf("Restored cluster %s to revision %d.\n", ui.ShortID(r.GetClusterId()), r.GetRevision())
 				}
 			}
@@ -87,7 +78,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
+			return a.Show(r, func() error {
 				if source.Backup != nil {
 					a.Printf("Restored %s from %s.\n", ui.Count(restored, "missing image file"), source.Name)
 				}
@@ -97,9 +88,8 @@ func (a *app) snapshotRestore() *cobra.Command {
 	flags.Register(cmd, "open a location")
 	cmd.Flags().BoolVar(&flags.imagesOnly, "images-only", false, "keep the state, and restore only the missing image files; by default from the newest complete backup")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) restoreState(ctx context.Context, c *client.Client, source *Source, yes bool) (*berthv1.RestoreSnapshotResponse, error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/program"
@@ -22,24 +23,15 @@ func SystemCommands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) systemGC() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("gc", "Run garbage collection now", "Deletes stopped and finished jobs, terminal allocations, old evaluations and down nodes without waiting for their retention to expire.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("gc", "Run garbage collection now", "Deletes stopped and finished jobs, terminal allocations, old evaluations and down nodes without waiting for their retention to expire.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			r, err := c.Operator.CollectGarbage(ctx, &berthv1.CollectGarbageRequest{})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
-				a.Printf("Deleted %s, %s, %s and %s.\n", ui.Count(r.GetJobs(), "job"), ui.Count(r.GetAllocs(), "allocation"), ui.Count(r.GetEvaluations(), "evaluation"), ui.Count(r.GetNodes(), "node"))
-				return nil
-			})
+			return a.Report(r, "Deleted %s, %s, %s and %s.", ui.Count(r.GetJobs(), "job"), ui.Count(r.GetAllocs(), "allocation"), ui.Count(r.GetEvaluations(), "evaluation"), ui.Count(r.GetNodes(), "node"))
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // eventTopics are the topics of the event stream.

@@ -15,7 +15,6 @@ import (
 )
 
 func (a *app) upgradeCheck() *cobra.Command {
-	var o cli.Output
 	var backupAge, lifetime time.Duration
 	var strict bool
 	cmd := a.Leaf("check", "Check whether the cluster is ready for an upgrade",
@@ -29,7 +28,7 @@ func (a *app) upgradeCheck() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(&o, report, func() error { a.printUpgradeReport(report); return nil }); err != nil {
+			if err := a.Show(report, func() error { a.printUpgradeReport(report); return nil }); err != nil {
 				return err
 			}
 			if !report.GetReady() || strict && slices.ContainsFunc(report.GetFindings(), func(f *berthv1.UpgradeFinding) bool { return f.GetResult() != "ok" }) {
@@ -40,8 +39,7 @@ func (a *app) upgradeCheck() *cobra.Command {
 	cmd.Flags().DurationVar(&backupAge, "max-backup-age", 24*time.Hour, "warn if the last saved snapshot is older than this `duration`")
 	cmd.Flags().DurationVar(&lifetime, "min-certificate-lifetime", 14*24*time.Hour, "warn about certificates that expire within this `duration`")
 	cmd.Flags().BoolVar(&strict, "strict", false, "exit with 1 after a warning too")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // checkUpgrade asks the leader, or the contacted server if the leader is missing.

@@ -43,7 +43,6 @@ type Content struct {
 
 // InspectCommand returns `berth operator snapshot inspect`.
 func InspectCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var flags operator.SourceFlags
 	cmd := a.Leaf("inspect SOURCE", "", "Reads everything as a restore would, without contacting a server.\n\n"+operator.SourceHelp,
 		func(ctx context.Context, args []string) error {
@@ -56,12 +55,12 @@ func InspectCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.Structured() {
+			if a.Structured() {
 				raw, err := json.Marshal(content)
 				if err != nil {
 					return err
 				}
-				return ui.PrintJSON(a.Out, raw, o.Template)
+				return a.PrintJSON(raw)
 			}
 			a.Printf("%s  saved %s by server %s (berth %s)\n", source.Name, ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
 			a.Printf("cluster %s  revision %d  state %s  checksum verified\n", ui.ShortID(content.ClusterID), content.Revision, bytesize.Format(uint64(content.Size)))
@@ -81,9 +80,8 @@ func InspectCommand(a *cli.App) *cobra.Command {
 			return nil
 		})
 	flags.Register(cmd, "open a location, and check that the server keys can be decrypted")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // verifySource reads all of a source and, given a passphrase, decrypts its keys.

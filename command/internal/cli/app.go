@@ -96,6 +96,8 @@ type App struct {
 	Linked Linked
 	// SpecNamespace is the namespace of the job spec that the command loaded, if any.
 	SpecNamespace string
+	// Output is the output format that the command's flags select.
+	Output Output
 	// Capture, if set, receives tables and structured results instead of Out.
 	Capture *Capture
 	// Patient is set by a command that must clean up after a signal, however long that takes.

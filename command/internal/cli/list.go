@@ -27,6 +27,11 @@ func Collect[T any](page func(token string) ([]T, string, error)) ([]T, error) {
 	return all, nil
 }
 
+// Resources returns the resources of a kind that are cluster-wide or in the selected namespace.
+func Resources(ctx context.Context, c *client.Client, kind string) ([]*berthv1.Resource, error) {
+	return client.All(ctx, c.Resources.ListResources, &berthv1.ListResourcesRequest{Kind: kind}, (*berthv1.ListResourcesResponse).GetResources)
+}
+
 // RegisterFilter adds the -filter flag to a list command. The help shows example, which must be
 // valid for the listed type.
 func RegisterFilter(cmd *cobra.Command, filter *string, example string) {

@@ -24,10 +24,11 @@ type Output struct {
 	Template string
 }
 
-// Register adds -json and -template to cmd.
-func (o *Output) Register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.JSON, "json", false, "print the result as JSON")
-	cmd.Flags().StringVarP(&o.Template, "template", "t", "", "format the JSON result with a Go `template`, such as '{{.name}}'")
+// WithOutput adds -json and -template to cmd, and returns cmd.
+func (a *App) WithOutput(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().BoolVar(&a.Output.JSON, "json", false, "print the result as JSON")
+	cmd.Flags().StringVarP(&a.Output.Template, "template", "t", "", "format the JSON result with a Go `template`, such as '{{.name}}'")
+	return cmd
 }
 
 // formatFlag is -o, a hidden flag that sets a command's -json flag. The reference describes it once.
@@ -66,30 +67,38 @@ func (f *formatFlag) Set(format string) error {
 }
 
 // Structured reports whether standard output must contain only JSON or template output.
-func (o *Output) Structured() bool { return o.JSON || o.Template != "" }
+func (a *App) Structured() bool { return a.Output.JSON || a.Output.Template != "" }
 
-// Show prints m in the structured format that o selects, or else calls text.
-func (a *App) Show(o *Output, m proto.Message, text func() error) error {
-	if !o.Structured() {
+// Show prints m in the structured format that the flags select, or else calls text.
+func (a *App) Show(m proto.Message, text func() error) error {
+	if !a.Structured() {
 		return text()
 	}
 	raw, err := ui.JSON(m)
 	if err != nil {
 		return err
 	}
-	return a.printJSON(raw, o.Template)
+	return a.PrintJSON(raw)
+}
+
+// Report is like Show for a result whose text is one line.
+func (a *App) Report(m proto.Message, format string, args ...any) error {
+	return a.Show(m, func() error {
+		a.Printf(format+"\n", args...)
+		return nil
+	})
 }
 
 // ShowList is like Show for a list of messages.
-func ShowList[M proto.Message](a *App, o *Output, items []M, text func() error) error {
-	if !o.Structured() {
+func ShowList[M proto.Message](a *App, items []M, text func() error) error {
+	if !a.Structured() {
 		return text()
 	}
 	raw, err := ui.JSONList(items)
 	if err != nil {
 		return err
 	}
-	return a.printJSON(raw, o.Template)
+	return a.PrintJSON(raw)
 }
 
 // Table prints t at the terminal's width.
@@ -108,12 +117,13 @@ type Capture struct {
 	JSON       json.RawMessage
 }
 
-func (a *App) printJSON(raw json.RawMessage, template string) error {
+// PrintJSON prints an encoded result as JSON, or through the template of -template.
+func (a *App) PrintJSON(raw json.RawMessage) error {
 	if a.Capture != nil {
 		a.Capture.JSON = raw
 		return nil
 	}
-	return ui.PrintJSON(a.Out, raw, template)
+	return ui.PrintJSON(a.Out, raw, a.Output.Template)
 }
 
 // Printf prints to standard output.

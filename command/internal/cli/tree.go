@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/near"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -24,6 +25,20 @@ func (a *App) Leaf(use, short, long string, do runFunc) *cobra.Command {
 		RunE:                  func(cmd *cobra.Command, args []string) error { return do(cmd.Context(), args) },
 		ValidArgsFunction:     cobra.NoFileCompletions,
 	}
+}
+
+// RemoteFunc is the body of a command that calls the servers.
+type RemoteFunc func(ctx context.Context, c *client.Client, args []string) error
+
+// Remote is like Leaf for a command that calls the servers.
+func (a *App) Remote(use, short, long string, do RemoteFunc) *cobra.Command {
+	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		return do(ctx, c, args)
+	})
 }
 
 // Group returns a command that only has subcommands. Without arguments, it prints its help.
@@ -107,11 +122,7 @@ func ListOf(status *cobra.Command, short string) *cobra.Command {
 
 // ClusterLeaf is like Leaf for a command that calls ClusterService.
 func (a *App) ClusterLeaf(use, short, long string, do func(context.Context, berthv1.ClusterServiceClient, []string) error) *cobra.Command {
-	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		return do(ctx, c.Cluster, args)
 	})
 }

@@ -23,9 +23,9 @@ type Tracker struct {
 }
 
 // New returns a Tracker that prints to the invocation's terminal, unless the output is structured.
-func New(a *cli.App, o *cli.Output) *Tracker {
+func New(a *cli.App) *Tracker {
 	c := &Tracker{}
-	if o == nil || !o.Structured() {
+	if !a.Structured() {
 		c.progress = a.NewProgress()
 	}
 	return c

@@ -20,7 +20,6 @@ func AccountCommands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) accountStatus() *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("status", "Show your user", "", func(ctx context.Context, _ []string) error {
 		caller, err := a.caller(ctx)
 		if err != nil {
@@ -29,14 +28,12 @@ func (a *app) accountStatus() *cobra.Command {
 		if caller.GetUser() == nil {
 			return problem.New(problem.NotFound, "", "you are not logged in as a user").WithRemedy("run `berth login -user NAME`")
 		}
-		return a.showUser(&o, caller.GetUser())
+		return a.showUser(caller.GetUser())
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) accountUpdate() *cobra.Command {
-	var o cli.Output
 	var f userFlags
 	var cmd *cobra.Command
 	cmd = a.userLeaf("update", "Change your display name or SSH keys", "Each flag replaces the current value, and an empty one removes it.",
@@ -49,12 +46,11 @@ func (a *app) accountUpdate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.showUser(&o, user)
+			return a.showUser(user)
 		})
 	f.registerName(cmd)
 	f.registerKeys(cmd)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // confirmedLeaf is like userLeaf for a command that first asks for the user's password.

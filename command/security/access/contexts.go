@@ -37,7 +37,6 @@ type contextRow struct {
 }
 
 func (a *app) contextList() *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("list", "List the contexts", "", func(context.Context, []string) error {
 		rows := []contextRow{}
 		t := ui.NewTable(ui.Column{Title: "CURRENT"}, ui.Column{Title: "NAME"}, ui.Column{Title: "ADDRESS", Shrink: 21}, ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "TOKEN"})
@@ -51,17 +50,16 @@ func (a *app) contextList() *cobra.Command {
 			t.Add(map[bool]string{true: "*"}[r.Current], name, r.Address, r.Namespace, map[bool]string{true: "saved", false: "none"}[r.LoggedIn])
 		}
 		switch {
-		case o.Structured():
+		case a.Structured():
 			raw, _ := json.Marshal(rows) // it has only strings and booleans
-			return ui.PrintJSON(a.Out, raw, o.Template)
+			return a.PrintJSON(raw)
 		case len(rows) == 0:
 			a.Note("No contexts. Create one with: berth login -context NAME -addr ADDRESS")
 			return nil
 		}
 		return a.Table(t)
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // onContext returns a command whose argument is an existing context.

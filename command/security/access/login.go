@@ -218,13 +218,12 @@ func (a *app) caller(ctx context.Context) (*berthv1.Caller, error) {
 // WhoamiCommand returns `berth whoami`.
 func WhoamiCommand(core *cli.App) *cobra.Command {
 	a := &app{App: core}
-	var o cli.Output
 	cmd := a.Leaf("whoami", "Show your identity and permissions", "", func(ctx context.Context, _ []string) error {
 		caller, err := a.caller(ctx)
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, caller, func() error {
+		return a.Show(caller, func() error {
 			if t := caller.GetToken(); t != nil {
 				a.Printf("%s (token %s, %s)\nPolicies: %s\n", t.GetName(), t.GetId(), tokenStatus(t), cmp.Or(strings.Join(t.GetPolicies(), ", "), "none"))
 				if u := caller.GetUser(); u != nil {
@@ -240,6 +239,5 @@ func WhoamiCommand(core *cli.App) *cobra.Command {
 			return nil
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -50,17 +51,12 @@ func (a *app) policyApply() *cobra.Command {
 }
 
 func (a *app) policyList() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List built-in roles and custom policies", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("list", "List built-in roles and custom policies", "", func(ctx context.Context, c *client.Client, _ []string) error {
 		r, err := c.Auth.ListPolicies(ctx, &berthv1.ListPoliciesRequest{})
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, r.GetPolicies(), func() error {
+		return cli.ShowList(a.App, r.GetPolicies(), func() error {
 			t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "TYPE"}, ui.Column{Title: "DESCRIPTION", Shrink: 12})
 			for _, p := range r.GetPolicies() {
 				kind := "custom"
@@ -72,28 +68,21 @@ func (a *app) policyList() *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) policyStatus() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status NAME", "Show the capabilities of a role or policy", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status NAME", "Show the capabilities of a role or policy", "", func(ctx context.Context, c *client.Client, args []string) error {
 		policy, err := c.Auth.GetPolicy(ctx, &berthv1.GetPolicyRequest{Name: args[0]})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, policy, func() error {
+		return a.Show(policy, func() error {
 			a.printCapabilities(policy)
 			return nil
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printCapabilities(p *berthv1.Policy) {
@@ -104,11 +93,7 @@ func (a *app) printCapabilities(p *berthv1.Policy) {
 }
 
 func (a *app) policyDelete() *cobra.Command {
-	return a.Leaf("delete NAME", "Delete a policy that no active token uses", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	return a.Remote("delete NAME", "Delete a policy that no active token uses", "", func(ctx context.Context, c *client.Client, args []string) (err error) {
 		if _, err = c.Auth.DeletePolicy(ctx, &berthv1.DeletePolicyRequest{Name: args[0]}); err == nil {
 			a.Printf("Deleted policy %s.\n", args[0])
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/program"
@@ -25,7 +26,6 @@ func TokenCommands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) tokenCreate() *cobra.Command {
-	var o cli.Output
 	var q berthv1.CreateTokenRequest
 	var ttl time.Duration
 	cmd := a.Leaf("create NAME POLICY...", "Create a token and print its secret",
@@ -45,7 +45,7 @@ func (a *app) tokenCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, issued, func() error {
+			return a.Show(issued, func() error {
 				a.Note("Created token %s, which %s. The secret is shown only once.", issued.GetToken().GetId(), tokenStatus(issued.GetToken()))
 				a.Printf("%s\n", issued.GetSecret())
 				return nil
@@ -54,8 +54,7 @@ func (a *app) tokenCreate() *cobra.Command {
 	cmd.Flags().DurationVar(&ttl, "ttl", 30*24*time.Hour, "lifetime of the token")
 	cmd.Flags().Uint32Var(&q.RateLimit, "rate-limit", 0, "maximum `requests` per second (default: the servers' auth.rate_limit)")
 	cmd.Flags().BoolVar(&q.Standalone, "standalone", false, "create a token that does not depend on your user; needs the admin capability")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func tokenStatus(t *berthv1.Token) string {
@@ -69,21 +68,13 @@ func tokenStatus(t *berthv1.Token) string {
 }
 
 func (a *app) tokenList() *cobra.Command {
-	var o cli.Output
 	var user string
-	cmd := a.Leaf("list", "List tokens and logins", "Expired and revoked tokens are listed for at least 7 days, up to 100 for each user.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List tokens and logins", "Expired and revoked tokens are listed for at least 7 days, up to 100 for each user.", func(ctx context.Context, c *client.Client, _ []string) error {
+		tokens, err := client.All(ctx, c.Auth.ListTokens, &berthv1.ListTokensRequest{User: user}, (*berthv1.ListTokensResponse).GetTokens)
 		if err != nil {
 			return err
 		}
-		tokens, err := cli.Collect(func(page string) ([]*berthv1.Token, string, error) {
-			r, err := c.Auth.ListTokens(ctx, &berthv1.ListTokensRequest{PageToken: page, User: user})
-			return r.GetTokens(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, &o, tokens, func() error {
+		return cli.ShowList(a.App, tokens, func() error {
 			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "POLICIES", Shrink: 12},
 				ui.Column{Title: "STATUS"}, ui.Column{Title: "CREATED BY", Drop: 1})
 			for _, token := range tokens {
@@ -100,16 +91,11 @@ func (a *app) tokenList() *cobra.Command {
 		})
 	})
 	cmd.Flags().StringVar(&user, "user", "", "list only the logins and tokens of the user with this `name`")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) tokenRevoke() *cobra.Command {
-	return a.Leaf("revoke TOKEN", "Revoke a token and close its open streams", "TOKEN is an ID, a unique name or the secret.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	return a.Remote("revoke TOKEN", "Revoke a token and close its open streams", "TOKEN is an ID, a unique name or the secret.", func(ctx context.Context, c *client.Client, args []string) error {
 		id, _ := identity.TokenID(args[0])
 		token, err := c.Auth.RevokeToken(ctx, &berthv1.RevokeTokenRequest{TokenId: cmp.Or(id, args[0])})
 		if err == nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -24,17 +25,12 @@ func UserCommands(core *cli.App) *cobra.Command {
 
 // userLeaf is like Leaf for a command that calls UserService.
 func (a *app) userLeaf(use, short, long string, do func(context.Context, berthv1.UserServiceClient, []string) error) *cobra.Command {
-	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		return do(ctx, c.Users, args)
 	})
 }
 
 func (a *app) userCreate() *cobra.Command {
-	var o cli.Output
 	var f userFlags
 	var local bool
 	var cmd *cobra.Command
@@ -51,7 +47,7 @@ func (a *app) userCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, created, func() error {
+			return a.Show(created, func() error {
 				if created.GetInvitation() == nil {
 					a.Printf("Added user %s from the directory.\n", created.GetUser().GetName())
 					return nil
@@ -62,8 +58,7 @@ func (a *app) userCreate() *cobra.Command {
 		})
 	f.register(cmd)
 	cmd.Flags().BoolVar(&local, "local", false, "create a local user even if the directory has this name or is unreachable")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // printInvitation writes only the link to standard output.
@@ -105,17 +100,13 @@ func factorNames(u *berthv1.User) string {
 }
 
 func (a *app) userList() *cobra.Command {
-	var o cli.Output
 	var filter string
 	cmd := a.userLeaf("list", "List users", "Directory and OIDC users appear after their first login.", func(ctx context.Context, users berthv1.UserServiceClient, _ []string) error {
-		all, err := cli.Collect(func(page string) ([]*berthv1.User, string, error) {
-			r, err := users.ListUsers(ctx, &berthv1.ListUsersRequest{PageToken: page, Filter: filter})
-			return r.GetUsers(), r.GetNextPageToken(), err
-		})
+		all, err := client.All(ctx, users.ListUsers, &berthv1.ListUsersRequest{Filter: filter}, (*berthv1.ListUsersResponse).GetUsers)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, &o, all, func() error {
+		return cli.ShowList(a.App, all, func() error {
 			t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "SOURCE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ROLES", Shrink: 12},
 				ui.Column{Title: "GROUPS", Shrink: 12}, ui.Column{Title: "SECOND FACTORS", Drop: 1}, ui.Column{Title: "LAST LOGIN", Drop: 2})
 			for _, u := range all {
@@ -125,26 +116,23 @@ func (a *app) userList() *cobra.Command {
 		})
 	})
 	cli.RegisterFilter(cmd, &filter, `source == "ldap"`)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) userStatus() *cobra.Command {
-	var o cli.Output
 	cmd := a.userLeaf("status USER", "Show a user", "`berth token list -user USER` lists the user's logins and tokens.",
 		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
 			user, err := users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
 			if err != nil {
 				return err
 			}
-			return a.showUser(&o, user)
+			return a.showUser(user)
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func (a *app) showUser(o *cli.Output, u *berthv1.User) error {
-	return a.Show(o, u, func() error {
+func (a *app) showUser(u *berthv1.User) error {
+	return a.Show(u, func() error {
 		line := func(name, value string) {
 			if value != "" {
 				a.Printf("%-16s%s\n", name, ui.OneLine(value))
@@ -178,7 +166,6 @@ func (a *app) showUser(o *cli.Output, u *berthv1.User) error {
 }
 
 func (a *app) userUpdate() *cobra.Command {
-	var o cli.Output
 	var f userFlags
 	var confirm bool
 	var cmd *cobra.Command
@@ -194,13 +181,12 @@ func (a *app) userUpdate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.showUser(&o, user)
+			return a.showUser(user)
 		})
 	f.register(cmd)
 	f.registerKeys(cmd)
 	cmd.Flags().BoolVar(&confirm, "confirm", false, "vouch for a user whom a tenant invited; needed once, before that user gets roles, groups or Unix IDs")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) userSetDisabled(disabled bool) *cobra.Command {
@@ -219,7 +205,6 @@ func (a *app) userSetDisabled(disabled bool) *cobra.Command {
 }
 
 func (a *app) userReset() *cobra.Command {
-	var o cli.Output
 	var q berthv1.ResetUserRequest
 	cmd := a.userLeaf("reset USER", "Revoke a user's logins and tokens, and replace the password with an invitation",
 		"The passwords of directory and OIDC users stay as they are.",
@@ -229,7 +214,7 @@ func (a *app) userReset() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, reset, func() error {
+			return a.Show(reset, func() error {
 				if reset.GetInvitation() == nil {
 					a.Printf("Reset user %s. The directory or OIDC provider still has the same password.\n", reset.GetUser().GetName())
 					return nil
@@ -239,8 +224,7 @@ func (a *app) userReset() *cobra.Command {
 			})
 		})
 	cmd.Flags().BoolVar(&q.SecondFactors, "second-factors", false, "also remove the authenticator apps, passkeys and recovery codes")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) userDelete() *cobra.Command {

@@ -21,7 +21,7 @@ import (
 )
 
 // volumeAction performs a backup command on a volume.
-type volumeAction func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error
+type volumeAction func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) error
 
 // Commands returns `berth backup`.
 func Commands(a *cli.App) *cobra.Command {
@@ -36,12 +36,12 @@ func Commands(a *cli.App) *cobra.Command {
 		"Without SOURCE, all data at the target is checked.", verifyVolumeBackup, storage.VerifyBackupTarget)
 	restore = backupCommand(a, vm.AllocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
 		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, one of its disks becomes a new volume instead.",
-		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) (err error) {
+		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) (err error) {
 			if q.Spec.SizeMib, err = storage.ParseMiB("-size", size); err != nil {
 				return err
 			}
 			q.Name, q.Node = cmp.Or(q.GetName(), ref.GetName()), restore.Flag("node").Value.String()
-			return restoreVolume(ctx, a, c, ref, q, restore.Flags().Changed("encrypted"), o)
+			return restoreVolume(ctx, a, c, ref, q, restore.Flags().Changed("encrypted"))
 		}, nil)
 	restore.Flags().StringVar(&q.Name, "to", "", "`name` of the new volume (default: the original name)")
 	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: the original pool, or else local)")
@@ -55,17 +55,14 @@ func Commands(a *cli.App) *cobra.Command {
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
 var (
 	volumeBackupFlags = []string{"to", "pool", "encrypted", "size"}
-	sharedBackupFlags = []string{"target", "id", "node"}
+	sharedBackupFlags = []string{"target", "id", "node", "json", "template"}
 )
 
 // backupCommand extends a command for VMs to volumes and, unless forTarget is nil, to whole targets.
-func backupCommand(a *cli.App, forVM func(*cli.App, *cli.Output) *cobra.Command, use, short, long string, forVolume volumeAction, forTarget storage.TargetAction) *cobra.Command {
-	var o cli.Output
-	cmd := forVM(a, &o)
+func backupCommand(a *cli.App, forVM func(*cli.App) *cobra.Command, use, short, long string, forVolume volumeAction, forTarget storage.TargetAction) *cobra.Command {
+	cmd := forVM(a)
 	runForVM := cmd.RunE
 	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, or a VM's name or allocation. "+long)
-	output := &cobra.Command{}
-	new(cli.Output).Register(output)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		changed := cmd.Flags().Changed
 		if len(args) == 0 && changed("id") && !changed("machine") && !changed("place") {
@@ -75,7 +72,7 @@ func backupCommand(a *cli.App, forVM func(*cli.App, *cli.Output) *cobra.Command,
 		}
 		isVolume, misplaced := len(args) > 0 && strings.HasPrefix(args[0], storage.VolumePrefix), ""
 		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
-			shared := slices.Contains(sharedBackupFlags, f.Name) && (f.Name != "node" || cmd.Name() == "restore") || output.Flags().Lookup(f.Name) != nil
+			shared := slices.Contains(sharedBackupFlags, f.Name) && (f.Name != "node" || cmd.Name() == "restore")
 			if changed("disk") && (f.Name == "to" || f.Name == "pool") {
 				shared = true
 			}
@@ -98,10 +95,10 @@ func backupCommand(a *cli.App, forVM func(*cli.App, *cli.Output) *cobra.Command,
 		}
 		flag := func(name string) string { value, _ := cmd.Flags().GetString(name); return value }
 		if isTarget {
-			return forTarget(cmd.Context(), a, c, flag("target"), &o)
+			return forTarget(cmd.Context(), a, c, flag("target"))
 		}
 		ref := &berthv1.VolumeRef{Name: strings.TrimPrefix(args[0], storage.VolumePrefix), Item: flag("id"), Target: flag("target")}
-		return forVolume(cmd.Context(), a, c, ref, &o)
+		return forVolume(cmd.Context(), a, c, ref)
 	}
 	return cmd
 }
@@ -141,23 +138,20 @@ func orVMName(a *cli.App, cmd *cobra.Command, args []string, run func(*cobra.Com
 	return vm.ForVM(a, &cobra.Command{RunE: run}).RunE(cmd, args)
 }
 
-func backUpVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+func backUpVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) error {
 	b, err := c.Volumes.BackupVolume(ctx, ref)
 	if err != nil {
 		return err
 	}
-	return a.Show(o, b, func() error {
-		a.Printf("Created backup %s of volume %s (%s of new data).\n", b.GetId(), ref.GetName(), bytesize.Format(b.GetUploadedBytes()))
-		return nil
-	})
+	return a.Report(b, "Created backup %s of volume %s (%s of new data).", b.GetId(), ref.GetName(), bytesize.Format(b.GetUploadedBytes()))
 }
 
-func listVolumeBackups(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+func listVolumeBackups(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) error {
 	r, err := c.Volumes.ListVolumeBackups(ctx, ref)
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, o, r.GetBackups(), func() error {
+	return cli.ShowList(a, r.GetBackups(), func() error {
 		if len(r.GetBackups()) == 0 {
 			a.Printf("No backups found. Create one with: berth backup create volume/%s\n", ref.GetName())
 			return nil
@@ -175,18 +169,18 @@ func listVolumeBackups(ctx context.Context, a *cli.App, c *client.Client, ref *b
 	})
 }
 
-func verifyVolumeBackup(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, o *cli.Output) error {
+func verifyVolumeBackup(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) error {
 	b, err := c.Volumes.VerifyVolumeBackup(ctx, ref)
 	if err != nil {
 		return err
 	}
-	return a.Show(o, b, func() error {
+	return a.Show(b, func() error {
 		storage.PrintVerified(a, b.GetId(), "volume "+b.GetVolume(), b.GetVolumeId(), b.GetCreateTime())
 		return nil
 	})
 }
 
-func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool, o *cli.Output) error {
+func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool) error {
 	listed, err := c.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Name: ref.GetName(), Target: ref.GetTarget()})
 	if err != nil {
 		return err
@@ -216,8 +210,5 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 			a.Warn([]string{"the backup does not record whether the original was encrypted; to encrypt the volume, purge it and restore again with -encrypted"})
 		}
 	}
-	return a.Show(o, v, func() error {
-		a.Printf("Restored backup %s as volume %s (%s, %s, in %s).\n", id, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), encryption, storage.VolumePlace(v))
-		return nil
-	})
+	return a.Report(v, "Restored backup %s as volume %s (%s, %s, in %s).", id, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), encryption, storage.VolumePlace(v))
 }

@@ -143,10 +143,7 @@ func (r *enableRun) plan(ctx context.Context, c *client.Client, stored *berthv1.
 
 // findPool returns the name of a storage pool in the cluster, or else the name for a new one.
 func (r *enableRun) findPool(ctx context.Context, c *client.Client) (name string, exists bool, _ error) {
-	pools, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
-		page, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: storagekind.StoragePool.Name, PageToken: token})
-		return page.GetResources(), page.GetNextPageToken(), err
-	})
+	pools, err := cli.Resources(ctx, c, storagekind.StoragePool.Name)
 	for _, pool := range pools {
 		if storagekind.StoragePool.Spec(pool).GetRbd().GetCeph() != "" {
 			return pool.GetName(), true, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -17,14 +18,10 @@ import (
 func (a *app) removeCommand() *cobra.Command {
 	var yes, detach bool
 	var wait time.Duration
-	cmd := a.Leaf("remove HOST[:DISK]", "Remove a disk or a host from the Ceph cluster",
+	cmd := a.Remote("remove HOST[:DISK]", "Remove a disk or a host from the Ceph cluster",
 		"Ceph first moves a working disk's data to other disks. A disk that is down is removed once the other disks serve all data. "+
 			"The disk is not erased. To cancel a removal, name the disk in `berth storage enable`.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			stored, err := getCeph(ctx, c)
 			if stored == nil {
 				return cmp.Or(err, errNotEnabled())

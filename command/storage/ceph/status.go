@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/storage/storagekind"
@@ -18,12 +19,7 @@ import (
 )
 
 func (a *app) statusCommand() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status", "Show the health, capacity, recovery and disks of the Ceph cluster", "The leader asks Ceph about every 30 s.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status", "Show the health, capacity, recovery and disks of the Ceph cluster", "The leader asks Ceph about every 30 s.", func(ctx context.Context, c *client.Client, _ []string) error {
 		r, err := getCeph(ctx, c)
 		if r == nil {
 			return cmp.Or(err, errNotEnabled())
@@ -32,10 +28,9 @@ func (a *app) statusCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, status, func() error { return a.printStatus(r, status) })
+		return a.Show(status, func() error { return a.printStatus(r, status) })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) printStatus(r *berthv1.Resource, s *berthv1.CephStatus) error {
@@ -158,14 +153,9 @@ func diskTable(s *berthv1.CephStatus) *ui.Table {
 }
 
 func (a *app) disksCommand() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("disks [HOST...]", "List the hosts' disks and what they hold",
+	cmd := a.Remote("disks [HOST...]", "List the hosts' disks and what they hold",
 		"The agents read their disks when you ask. Removable disks and those on iSCSI, Fibre Channel or NVMe over fabrics are not listed.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			hosts, err := listDisks(ctx, c, args)
 			if err != nil {
 				return err
@@ -174,12 +164,11 @@ func (a *app) disksCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, hosts, func() error {
+			return cli.ShowList(a.App, hosts, func() error {
 				return a.printDisks(hosts, storagekind.CephStatus(stored).GetFsid(), func(*berthv1.HostDisk) string { return "" })
 			})
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // printDisks prints the disks, and the hosts that cannot join the cluster fsid. action adds to a disk's state.

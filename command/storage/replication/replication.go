@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/storage/storagekind"
@@ -91,13 +92,8 @@ func asOf(r *berthv1.ReplicationResponse) string {
 }
 
 func (a *app) command(op operation) *cobra.Command {
-	var o cli.Output
 	var yes bool
-	cmd := a.Leaf(op.name+" NAME", op.short, op.long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote(op.name+" NAME", op.short, op.long, func(ctx context.Context, c *client.Client, args []string) error {
 		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: storagekind.Replication.Name, Name: args[0]})
 		if err != nil {
 			return err
@@ -115,32 +111,27 @@ func (a *app) command(op operation) *cobra.Command {
 			return err
 		}
 		a.Warn(resp.GetWarnings())
-		return a.Show(&o, resp, func() error { a.Printf("%s\n", op.result(subjectOf(resp), resp)); return nil })
+		return a.Report(resp, "%s", op.result(subjectOf(resp), resp))
 	})
-	if o.Register(cmd); op.question != "" {
+	if a.WithOutput(cmd); op.question != "" {
 		cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	}
 	return cmd
 }
 
 func (a *app) rehearseCommand() *cobra.Command {
-	var o cli.Output
 	q := &berthv1.RehearseReplicationRequest{}
-	cmd := a.Leaf("rehearse NAME", "Start an isolated clone of the standby's copy",
+	cmd := a.Remote("rehearse NAME", "Start an isolated clone of the standby's copy",
 		"Run it at the standby site. The primary and the replication continue. The clone of a VM has no public address, backups or shared volumes, "+
 			"and its network link is down unless you name an isolated network.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			q.Name = args[0]
 			resp, err := c.Replications.RehearseReplication(ctx, q)
 			if err != nil {
 				return err
 			}
 			a.Warn(resp.GetWarnings())
-			return a.Show(&o, resp, func() error {
+			return a.Show(resp, func() error {
 				remove := problem.Command("berth vm delete")
 				if resp.GetVm() == "" {
 					remove = "berth volume delete"
@@ -151,28 +142,18 @@ func (a *app) rehearseCommand() *cobra.Command {
 		})
 	cmd.Flags().StringVar(&q.NewName, "name", "", "`name` of the clone (default: the original's, followed by -rehearsal)")
 	cmd.Flags().StringVar(&q.Network, "network", "", "connect the VM to this tenant `network`, which must have no gateway or router")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) listCommand() *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List the replications and the age of their copies", "The age is that of the data that a failover would use.", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List the replications and the age of their copies", "The age is that of the data that a failover would use.", func(ctx context.Context, c *client.Client, _ []string) error {
+		all, err := cli.Resources(ctx, c, storagekind.Replication.Name)
 		if err != nil {
 			return err
 		}
-		all, err := cli.Collect(func(token string) ([]*berthv1.Resource, string, error) {
-			resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: storagekind.Replication.Name, PageToken: token})
-			return resp.GetResources(), resp.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, &o, all, func() error { return a.print(all) })
+		return cli.ShowList(a.App, all, func() error { return a.print(all) })
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a *app) print(all []*berthv1.Resource) error {

@@ -15,17 +15,15 @@ import (
 )
 
 func (a app) list() *cobra.Command {
-	var o cli.Output
 	cmd := a.leaf("list", "List the peers with their health and capacity", "CPU, memory and GPUs are allocated of total. The figures of a disconnected peer are its last report.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			r, err := c.Peering.ListPeers(ctx, &berthv1.ListPeersRequest{})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, r.GetPeers(), func() error { return a.printPeers(r) })
+			return cli.ShowList(a.App, r.GetPeers(), func() error { return a.printPeers(r) })
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a app) printPeers(r *berthv1.ListPeersResponse) error {
@@ -63,17 +61,15 @@ func (a app) printPeers(r *berthv1.ListPeersResponse) error {
 }
 
 func (a app) services() *cobra.Command {
-	var o cli.Output
 	cmd := a.leaf("list", "List the services that peers export to this cluster", "STATUS is the peer's last report. List this cluster's exports with `berth get exported_service`.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			r, err := c.Peering.ListImports(ctx, &berthv1.ListImportsRequest{})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, &o, r.GetImports(), func() error { return a.printImports(r.GetImports()) })
+			return cli.ShowList(a.App, r.GetImports(), func() error { return a.printImports(r.GetImports()) })
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a app) printImports(imports []*berthv1.Import) error {

@@ -35,11 +35,7 @@ func Commands(core *cli.App) *cobra.Command {
 
 // leaf returns a command that calls the API.
 func (a app) leaf(use, short, long string, do func(context.Context, *client.Client, []string) error) *cobra.Command {
-	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		return do(ctx, c, args)
 	})
 }
@@ -49,7 +45,6 @@ func registerNamespaces(cmd *cobra.Command, namespaces *[]string) {
 }
 
 func (a app) token() *cobra.Command {
-	var o cli.Output
 	var ttl time.Duration
 	q := &berthv1.CreatePeeringTokenRequest{}
 	cmd := a.leaf("token REGION", "Create the one-time token with which a cluster becomes a peer",
@@ -60,7 +55,7 @@ func (a app) token() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error {
+			return a.Show(r, func() error {
 				a.Printf("%s\n", r.GetSecret())
 				a.Note("Use this token within %s in region %s, with: berth peer join TOKEN\nThat cluster will connect to %s.", ttl, args[0], strings.Join(r.GetAddresses(), ", "))
 				return nil
@@ -69,12 +64,10 @@ func (a app) token() *cobra.Command {
 	cmd.Flags().DurationVar(&ttl, "ttl", time.Hour, "lifetime of the token, at most 168h")
 	cmd.Flags().StringSliceVar(&q.Advertise, "advertise", nil, "`addresses` (host:port) at which the peer reaches this cluster's servers, comma-separated (default: their advertised hosts)")
 	registerNamespaces(cmd, &q.Namespaces)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a app) join() *cobra.Command {
-	var o cli.Output
 	q := &berthv1.JoinPeeringRequest{}
 	cmd := a.leaf("join TOKEN", "Become a peer of the cluster that created a token",
 		"Use - to read the token from standard input. If that cluster cannot be reached, the command fails, and the servers keep trying until `berth peer delete`.",
@@ -95,15 +88,11 @@ func (a app) join() *cobra.Command {
 				return problem.New(problem.Unavailable, "", "the peering with %s is not established: %s", p.GetRegion(), p.GetReason()).
 					WithRemedy("the servers keep trying; watch them with berth peer list, or stop them with berth peer delete %s", p.GetRegion())
 			}
-			return a.Show(&o, p, func() error {
-				a.Printf("Peered with region %s (trust domain %s).\n", p.GetRegion(), p.GetTrustDomain())
-				return nil
-			})
+			return a.Report(p, "Peered with region %s (trust domain %s).", p.GetRegion(), p.GetTrustDomain())
 		})
 	cmd.Flags().StringSliceVar(&q.Addresses, "peer-addr", nil, "`addresses` (host:port) of the peer's servers, comma-separated (default: those in the token)")
 	registerNamespaces(cmd, &q.Namespaces)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func (a app) end() *cobra.Command {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
@@ -30,27 +31,23 @@ func Commands(a *cli.App) *cobra.Command {
 }
 
 func allocStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var long bool
 	var filter string
 	cmd := a.Leaf("status [ALLOC]", "Show an allocation and its tasks",
 		"ALLOC is an ID or a unique prefix. Without ALLOC, lists the allocations in the namespace.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 1 {
-				return ShowAlloc(ctx, a, &o, args[0])
+				return ShowAlloc(ctx, a, args[0])
 			}
 			c, err := a.API()
 			if err != nil {
 				return err
 			}
-			allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-				r, err := c.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Filter: filter, PageToken: token})
-				return r.GetAllocs(), r.GetNextPageToken(), err
-			})
+			allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Filter: filter}, (*berthv1.ListAllocsResponse).GetAllocs)
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, allocs, func() error {
+			return cli.ShowList(a, allocs, func() error {
 				if len(allocs) == 0 {
 					a.Printf("No allocations in namespace %s.\n", c.Namespace())
 					return nil
@@ -60,13 +57,12 @@ func allocStatus(a *cli.App) *cobra.Command {
 		})
 	cli.RegisterFilter(cmd, &filter, `status == "running"`)
 	cli.RegisterLong(cmd, &long)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // ShowAlloc prints the status of an allocation.
-func ShowAlloc(ctx context.Context, a *cli.App, o *cli.Output, id string) error {
+func ShowAlloc(ctx context.Context, a *cli.App, id string) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -75,7 +71,7 @@ func ShowAlloc(ctx context.Context, a *cli.App, o *cli.Output, id string) error 
 	if err != nil {
 		return err
 	}
-	return a.Show(o, alloc, func() error {
+	return a.Show(alloc, func() error {
 		printAlloc(a, alloc, NodesOfPorts(ctx, c.Nodes, alloc)[alloc.GetId()])
 		printDiskUsage(ctx, a, c.Allocs, alloc)
 		s, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: alloc.GetId()})
@@ -223,14 +219,10 @@ func formatGrant(g *berthv1.TaskGrant) string {
 
 func allocStop(a *cli.App) *cobra.Command {
 	var detach, reschedule, force, yes bool
-	cmd := a.Leaf("stop ALLOC", "Stop an allocation and let its job replace it",
+	cmd := a.Remote("stop ALLOC", "Stop an allocation and let its job replace it",
 		"To avoid a replacement, stop the job or scale it down instead.\nWith -force, an allocation on a node that is down is marked as terminated, "+
 			"which lets a stateful group start its replacement. First make sure that the allocation is no longer running.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if force {
 				if err := a.Confirm(yes, "Are you sure that %s is no longer running?", args[0]); err != nil {
 					return err
@@ -261,12 +253,8 @@ func allocStop(a *cli.App) *cobra.Command {
 
 func allocRestart(a *cli.App) *cobra.Command {
 	var task string
-	cmd := a.Leaf("restart ALLOC", "Restart an allocation's tasks in place", "",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("restart ALLOC", "Restart an allocation's tasks in place", "",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if _, err := c.Allocs.RestartAlloc(ctx, &berthv1.RestartAllocRequest{AllocId: args[0], Task: task}); err != nil {
 				return err
 			}
@@ -281,12 +269,8 @@ func allocRestart(a *cli.App) *cobra.Command {
 func allocSignal(a *cli.App) *cobra.Command {
 	var task string
 	signal := "SIGHUP"
-	cmd := a.Leaf("signal ALLOC", "Send a signal to an allocation's tasks", "",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("signal ALLOC", "Send a signal to an allocation's tasks", "",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if _, err := c.Allocs.SignalAlloc(ctx, &berthv1.SignalAllocRequest{AllocId: args[0], Task: task, Signal: signalName(signal)}); err != nil {
 				return err
 			}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/workload/follow"
@@ -20,12 +21,8 @@ func allocLogs(a *cli.App) *cobra.Command {
 	var req berthv1.LogsRequest
 	var stderr bool
 	var cmd *cobra.Command
-	cmd = a.Leaf("logs ALLOC [TASK]", "Print a task's output", "TASK is optional if the allocation has one task. By default, prints the last 10 KiB.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd = a.Remote("logs ALLOC [TASK]", "Print a task's output", "TASK is optional if the allocation has one task. By default, prints the last 10 KiB.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			req.AllocId, req.Stream = args[0], "stdout"
 			if len(args) > 1 {
 				req.Task = args[1]
@@ -36,7 +33,7 @@ func allocLogs(a *cli.App) *cobra.Command {
 			if req.TailLines < 0 || req.TailBytes < 0 {
 				return problem.New(problem.Invalid, "-n, -c", "the number of lines or bytes must not be negative")
 			}
-			err = follow.ReadLogs(ctx, c, &req, cmd.Flags().Changed("tail") && req.TailLines == 0, func(f *berthv1.LogFrame) error {
+			err := follow.ReadLogs(ctx, c, &req, cmd.Flags().Changed("tail") && req.TailLines == 0, func(f *berthv1.LogFrame) error {
 				if f.GetNotice() != "" {
 					a.Note("[%s]", ui.OneLine(f.GetNotice()))
 				}
@@ -61,15 +58,10 @@ func allocLogs(a *cli.App) *cobra.Command {
 }
 
 func allocFS(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var stat, follow bool
-	cmd := a.Leaf("fs ALLOC [PATH]", "List or print an allocation's files",
+	cmd := a.Remote("fs ALLOC [PATH]", "List or print an allocation's files",
 		"PATH is relative to the allocation's directory. Directories are listed and files are printed.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			name := ""
 			if len(args) > 1 {
 				name = path.Clean("/" + args[1])[1:]
@@ -82,13 +74,13 @@ func allocFS(a *cli.App) *cobra.Command {
 			}
 			switch {
 			case stat:
-				return a.Show(&o, info, func() error { return printFiles(a, []*berthv1.FileInfo{info}) })
+				return a.Show(info, func() error { return printFiles(a, []*berthv1.FileInfo{info}) })
 			case info.GetIsDir():
 				r, err := c.Allocs.ListFiles(ctx, &berthv1.ListFilesRequest{AllocId: args[0], Path: name})
 				if err != nil {
 					return err
 				}
-				return cli.ShowList(a, &o, r.GetFiles(), func() error { return printFiles(a, r.GetFiles()) })
+				return cli.ShowList(a, r.GetFiles(), func() error { return printFiles(a, r.GetFiles()) })
 			}
 			err = c.ReadFile(ctx, &berthv1.ReadFileRequest{AllocId: args[0], Path: name, Follow: follow}, a.Out)
 			if ctx.Err() != nil && follow {
@@ -98,9 +90,8 @@ func allocFS(a *cli.App) *cobra.Command {
 		})
 	cmd.Flags().BoolVar(&stat, "stat", false, "show the metadata of PATH instead of its content")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream data that is appended to the file")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printFiles(a *cli.App, files []*berthv1.FileInfo) error {

@@ -54,10 +54,10 @@ type Observation struct {
 }
 
 // Version prints r if the output is machine-readable, and otherwise watches the new version.
-func Version(ctx context.Context, a *cli.App, c *client.Client, name string, r *berthv1.RegisterJobResponse, o *cli.Output, w *WatchFlags) error {
+func Version(ctx context.Context, a *cli.App, c *client.Client, name string, r *berthv1.RegisterJobResponse, w *WatchFlags) error {
 	a.Warn(r.GetWarnings())
-	if o.Structured() {
-		return a.Show(o, r, nil)
+	if a.Structured() {
+		return a.Show(r, nil)
 	}
 	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name, Version: r.GetVersion()})
 	if err != nil {

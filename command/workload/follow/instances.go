@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -156,8 +155,5 @@ func JobOrLatestRun(ctx context.Context, c *client.Client, name string) (*berthv
 
 // JobAllocs returns all allocations of a job.
 func JobAllocs(ctx context.Context, c *client.Client, namespace, job string) ([]*berthv1.Alloc, error) {
-	return cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-		r, err := c.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Namespace: namespace, Job: job, PageToken: token})
-		return r.GetAllocs(), r.GetNextPageToken(), err
-	})
+	return client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Namespace: namespace, Job: job}, (*berthv1.ListAllocsResponse).GetAllocs)
 }

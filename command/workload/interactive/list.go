@@ -30,13 +30,8 @@ type listed struct {
 }
 
 func listCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List the sessions that are queued or running", "IDLE STOP is the time left if a session is not used again.",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("list", "List the sessions that are queued or running", "IDLE STOP is the time left if a session is not used again.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			sessions, err := listSessions(ctx, c)
 			if err != nil {
 				return err
@@ -45,17 +40,13 @@ func listCommand(a *cli.App) *cobra.Command {
 			for _, s := range sessions {
 				items = append(items, s.structured())
 			}
-			return cli.ShowList(a, &o, items, func() error { return printSessions(a, sessions) })
+			return cli.ShowList(a, items, func() error { return printSessions(a, sessions) })
 		})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func listSessions(ctx context.Context, c *client.Client) ([]listed, error) {
-	jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
-		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Filter: `session == true and stopped == false and status != "dead"`})
-		return r.GetJobs(), r.GetNextPageToken(), err
-	})
+	jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Filter: `session == true and stopped == false and status != "dead"`}, (*berthv1.ListJobsResponse).GetJobs)
 	sessions := make([]listed, len(jobs))
 	var calls errgroup.Group
 	calls.SetLimit(16)

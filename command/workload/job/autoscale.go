@@ -13,7 +13,7 @@ import (
 )
 
 // showScalingStatus prints the autoscaler's current decisions and the past changes, with their inputs.
-func showScalingStatus(ctx context.Context, a *cli.App, o *cli.Output, job string) error {
+func showScalingStatus(ctx context.Context, a *cli.App, job string) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -22,7 +22,7 @@ func showScalingStatus(ctx context.Context, a *cli.App, o *cli.Output, job strin
 	if err != nil {
 		return err
 	}
-	return a.Show(o, r, func() error {
+	return a.Show(r, func() error {
 		if len(r.GetDecisions()) == 0 {
 			a.Printf("Job %s has no running group with scaling targets or schedules.\n", job)
 		}

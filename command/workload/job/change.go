@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
@@ -16,15 +17,11 @@ import (
 // StopCommand returns `berth job stop`.
 func StopCommand(a *cli.App) *cobra.Command {
 	var purge, children, yes, detach bool
-	cmd := a.Leaf("stop JOB", "Stop a job",
+	cmd := a.Remote("stop JOB", "Stop a job",
 		"Stops all allocations of the job. The job and its history are kept until they are garbage-collected. To start the job again, run `berth job start`. "+
 			"With -purge, the job is also deleted, after confirmation.\n"+
 			"A periodic or parameterized job launches no more runs. Runs in progress continue unless -children is set. The runs of a purged job are deleted when they finish.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 			if err != nil {
 				return err
@@ -55,7 +52,6 @@ func StopCommand(a *cli.App) *cobra.Command {
 }
 
 func jobScale(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var w follow.WatchFlags
 	var check checkFlag
 	var reason string
@@ -82,10 +78,10 @@ func jobScale(a *cli.App) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		if status {
-			return showScalingStatus(ctx, a, &o, args[0])
+			return showScalingStatus(ctx, a, args[0])
 		}
 		if events {
-			return showScalingEvents(ctx, a, &o, args[0])
+			return showScalingEvents(ctx, a, args[0])
 		}
 		n, err := follow.ParseCount(args[len(args)-1])
 		if err != nil {
@@ -103,19 +99,18 @@ func jobScale(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return follow.Version(ctx, a, c, args[0], r, &o, &w)
+		return follow.Version(ctx, a, c, args[0], r, &w)
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "`text` to record with the change")
 	cmd.Flags().BoolVar(&status, "status", false, "show the autoscaler's decisions and their inputs")
 	cmd.Flags().BoolVar(&events, "events", false, "show the scaling history")
 	w.Register(cmd)
 	check.register(cmd)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func showScalingEvents(ctx context.Context, a *cli.App, o *cli.Output, job string) error {
+func showScalingEvents(ctx context.Context, a *cli.App, job string) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -124,7 +119,7 @@ func showScalingEvents(ctx context.Context, a *cli.App, o *cli.Output, job strin
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, o, r.GetEvents(), func() error { return printScaling(a, r.GetEvents()) })
+	return cli.ShowList(a, r.GetEvents(), func() error { return printScaling(a, r.GetEvents()) })
 }
 
 // checkFlag is -check-index, which makes a write conditional on the job's revision.
@@ -137,14 +132,9 @@ func (f *checkFlag) register(cmd *cobra.Command) {
 func (f *checkFlag) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check-index") }
 
 func jobEval(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("eval JOB", "Re-evaluate a job",
+	cmd := a.Remote("eval JOB", "Re-evaluate a job",
 		"Runs the scheduler for the job and prints the result. Use this after a change that Berth cannot detect.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Jobs.EvaluateJob(ctx, &berthv1.EvaluateJobRequest{Job: args[0]})
 			if err != nil {
 				return err
@@ -153,9 +143,8 @@ func jobEval(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, e, func() error { queue.PrintEvaluation(a, e); return nil })
+			return a.Show(e, func() error { queue.PrintEvaluation(a, e); return nil })
 		})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -19,7 +19,6 @@ import (
 )
 
 func jobDispatch(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var w follow.WatchFlags
 	var meta []string
 	var payload, token string
@@ -43,8 +42,8 @@ func jobDispatch(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.Structured() {
-				return a.Show(&o, r, nil)
+			if a.Structured() {
+				return a.Show(r, nil)
 			}
 			return followChild(ctx, a, c, r.GetJob(), r.GetEvaluationId(), r.GetRepeatedToken(), &w)
 		})
@@ -52,10 +51,9 @@ func jobDispatch(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&payload, "payload", "", "`file` with the payload, at most 16 KiB; use - for standard input")
 	cmd.Flags().StringVar(&token, "once", "", "idempotency `token`: dispatches with the same token start only one run")
 	w.Register(cmd)
-	o.Register(cmd)
 	w.RegisterFollow(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // maxPayload limits how much of a payload is read. It exceeds the servers' limit, so that the
@@ -112,46 +110,32 @@ func jobPeriodic(a *cli.App) *cobra.Command {
 }
 
 func periodicForce(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var w follow.WatchFlags
-	cmd := a.Leaf("force JOB", "Run a periodic job now",
+	cmd := a.Remote("force JOB", "Run a periodic job now",
 		"The schedule is unchanged. If a run is in progress, overlap = \"skip\" rejects the request and overlap = \"replace\" stops that run.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Jobs.ForceSchedule(ctx, &berthv1.ForceScheduleRequest{Job: args[0]})
 			if err != nil {
 				return err
 			}
-			if o.Structured() {
-				return a.Show(&o, r, nil)
+			if a.Structured() {
+				return a.Show(r, nil)
 			}
 			return followChild(ctx, a, c, r.GetJob(), r.GetEvaluationId(), false, &w)
 		})
 	w.Register(cmd)
-	o.Register(cmd)
 	w.RegisterFollow(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func periodicList(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List periodic jobs and their next run times", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List periodic jobs and their next run times", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Filter: "scheduled == true"}, (*berthv1.ListJobsResponse).GetJobs)
 		if err != nil {
 			return err
 		}
-		jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
-			r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Filter: "scheduled == true"})
-			return r.GetJobs(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, &o, jobs, func() error {
+		return cli.ShowList(a, jobs, func() error {
 			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, ui.Column{Title: "STATUS"}, ui.Column{Title: "NEXT"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
 				t.Add(j.GetName(), a.NamespaceCell(j.GetNamespace()), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())), cli.LocalTime(j.GetNextScheduled()), cli.FormatUntil(j.GetNextScheduled()))
@@ -159,8 +143,7 @@ func periodicList(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // printParent explains how a periodic or parameterized job is launched.

@@ -32,21 +32,13 @@ func DeploymentCommands(a *cli.App) *cobra.Command {
 }
 
 func deploymentList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var job, filter string
-	cmd := a.Leaf("list", "List deployments", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List deployments", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		list, err := client.All(ctx, c.Deployments.ListDeployments, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter}, (*berthv1.ListDeploymentsResponse).GetDeployments)
 		if err != nil {
 			return err
 		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Deployment, string, error) {
-			r, err := c.Deployments.ListDeployments(ctx, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter, PageToken: token})
-			return r.GetDeployments(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			if len(list) == 0 {
 				a.Printf("No deployments in namespace %s. Only jobs with an update block have deployments.\n", c.Namespace())
 				return nil
@@ -63,8 +55,7 @@ func deploymentList(a *cli.App) *cobra.Command {
 	})
 	cmd.Flags().StringVar(&job, "job", "", "list only the deployments of this `job`")
 	cli.RegisterFilter(cmd, &filter, `status == "running"`)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // deploymentTotals sums the healthy and desired instances of all groups.
@@ -76,28 +67,22 @@ func deploymentTotals(d *berthv1.Deployment) (healthy, desired uint32) {
 }
 
 func deploymentStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var monitor bool
-	cmd := a.Leaf("status DEPLOYMENT", "Show the progress of a deployment",
+	cmd := a.Remote("status DEPLOYMENT", "Show the progress of a deployment",
 		"DEPLOYMENT is an ID or a unique prefix. With -monitor, waits until the deployment finishes, and exits with 0 on success, 1 on failure or 130 if interrupted.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			d, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: args[0]})
 			if err != nil {
 				return err
 			}
 			if monitor {
-				return monitorDeployment(ctx, a, c, &o, d)
+				return monitorDeployment(ctx, a, c, d)
 			}
-			return a.Show(&o, d, func() error { return printDeployment(a, d) })
+			return a.Show(d, func() error { return printDeployment(a, d) })
 		})
 	cmd.Flags().BoolVar(&monitor, "monitor", false, "wait until the deployment finishes")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = completeDeployments(a)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printDeployment(a *cli.App, d *berthv1.Deployment) error {
@@ -163,9 +148,9 @@ func printTrafficStep(a *cli.App, g *berthv1.DeploymentGroup) error {
 }
 
 // monitorDeployment displays a deployment's progress until it finishes.
-func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, o *cli.Output, d *berthv1.Deployment) error {
+func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, d *berthv1.Deployment) error {
 	p, printed := a.NewProgress(), ""
-	if !o.Structured() {
+	if !a.Structured() {
 		a.Printf("%s v%d\n", d.GetJob(), d.GetJobVersion())
 	}
 	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
@@ -175,7 +160,7 @@ func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, o *cli
 			return 0, false, err
 		}
 		d = current
-		if !o.Structured() {
+		if !a.Structured() {
 			p.Update(follow.RolloutStages(d))
 			if line := follow.PendingAction(d); line != "" && line != printed && d.Active() {
 				printed = line
@@ -191,7 +176,7 @@ func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, o *cli
 	if err != nil {
 		return err
 	}
-	if err := a.Show(o, d, func() error { printDeploymentResult(a, d); return nil }); err != nil {
+	if err := a.Show(d, func() error { printDeploymentResult(a, d); return nil }); err != nil {
 		return err
 	}
 	if d.GetStatus() != berthv1.Deployment_successful {
@@ -209,25 +194,19 @@ func printDeploymentResult(a *cli.App, d *berthv1.Deployment) {
 }
 
 func deploymentActionCommand(a *cli.App, name, short, long string, action berthv1.DeploymentAction) *cobra.Command {
-	var o cli.Output
 	var groups []string
-	cmd := a.Leaf(name+" DEPLOYMENT", short, long, func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote(name+" DEPLOYMENT", short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		r, err := c.Deployments.ChangeDeployment(ctx, &berthv1.ChangeDeploymentRequest{DeploymentId: args[0], Action: action, Groups: groups})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r.GetDeployment(), func() error { printDeploymentChange(a, action, r.GetDeployment()); return nil })
+		return a.Show(r.GetDeployment(), func() error { printDeploymentChange(a, action, r.GetDeployment()); return nil })
 	})
 	if action == berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
 		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default: all)")
 	}
-	o.Register(cmd)
 	cmd.ValidArgsFunction = completeDeployments(a)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // printDeploymentChange confirms an action. It omits instance counts, which the action does not

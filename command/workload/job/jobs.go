@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/security"
@@ -32,36 +33,31 @@ func Commands(a *cli.App) *cobra.Command {
 }
 
 func jobStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var long, owned bool
 	cmd := a.Leaf("status [JOB]", "Show a job and its allocations",
 		"Shows the job's health, groups and allocations, and why any instances are not placed. Without JOB, lists the jobs in the namespace.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
-				return listJobs(ctx, a, &o, owned)
+				return listJobs(ctx, a, owned)
 			}
-			return showJob(ctx, a, &o, args[0], long)
+			return showJob(ctx, a, args[0], long)
 		})
-	o.Register(cmd)
 	cli.RegisterLong(cmd, &long)
 	cmd.Flags().BoolVar(&owned, "owned", false, "also list the jobs that resources own, such as the replicas of load balancers")
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func listJobs(ctx context.Context, a *cli.App, o *cli.Output, owned bool) error {
+func listJobs(ctx context.Context, a *cli.App, owned bool) error {
 	c, err := a.API()
 	if err != nil {
 		return err
 	}
-	jobs, err := cli.Collect(func(token string) ([]*berthv1.JobSummary, string, error) {
-		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Owned: owned})
-		return r.GetJobs(), r.GetNextPageToken(), err
-	})
+	jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Owned: owned}, (*berthv1.ListJobsResponse).GetJobs)
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, o, jobs, func() error {
+	return cli.ShowList(a, jobs, func() error {
 		if len(jobs) == 0 {
 			a.Printf("No jobs in namespace %s. Write an example spec with: berth job init\n", c.Namespace())
 			return nil
@@ -104,7 +100,7 @@ func nonZero(n uint32) ui.Cell {
 	return ui.Cell{Text: fmt.Sprint(n), Style: ui.Warn}
 }
 
-func showJob(ctx context.Context, a *cli.App, o *cli.Output, name string, long bool) error {
+func showJob(ctx context.Context, a *cli.App, name string, long bool) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -118,7 +114,7 @@ func showJob(ctx context.Context, a *cli.App, o *cli.Output, name string, long b
 			return err
 		}
 	}
-	return a.Show(o, s, func() error {
+	return a.Show(s, func() error {
 		allocs, err := follow.JobAllocs(ctx, c, s.GetJob().GetNamespace(), name)
 		if err != nil {
 			return err
@@ -210,19 +206,14 @@ func printGroups(a *cli.App, s *berthv1.JobStatus) error {
 }
 
 func jobHistory(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var diff bool
-	cmd := a.Leaf("history JOB", "Show the versions of a job", "Lists the newest version first.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("history JOB", "Show the versions of a job", "Lists the newest version first.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			r, err := c.Jobs.GetJobHistory(ctx, &berthv1.GetJobHistoryRequest{Job: args[0], Diff: diff})
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, r.GetVersions(), func() error {
+			return cli.ShowList(a, r.GetVersions(), func() error {
 				for _, v := range r.GetVersions() {
 					a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()), security.ByAuthor(v.GetJob().GetModifiedBy()))
 					a.PrintDiff(v.GetDiff())
@@ -231,29 +222,23 @@ func jobHistory(a *cli.App) *cobra.Command {
 			})
 		})
 	cmd.Flags().BoolVar(&diff, "diff", false, "show the changes in each version")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func jobInspect(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var version uint64
 	var source bool
-	cmd := a.Leaf("inspect JOB", "Print the stored definition of a job",
+	cmd := a.Remote("inspect JOB", "Print the stored definition of a job",
 		"Prints JSON, or the submitted spec with -source.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0], Version: version})
 			if err != nil {
 				return err
 			}
 			if !source {
-				o.JSON = o.Template == ""
-				return a.Show(&o, job, nil)
+				a.Output.JSON = a.Output.Template == ""
+				return a.Show(job, nil)
 			}
 			if job.GetSource().GetText() == "" {
 				return problem.New(problem.NotFound, args[0], "the job was submitted without its source").
@@ -264,7 +249,6 @@ func jobInspect(a *cli.App) *cobra.Command {
 		})
 	cmd.Flags().Uint64Var(&version, "version", 0, "job `version` (default: the latest)")
 	cmd.Flags().BoolVar(&source, "source", false, "print the submitted spec")
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }

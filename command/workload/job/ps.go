@@ -20,15 +20,10 @@ import (
 
 // PsCommand returns `berth ps`.
 func PsCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var long, all bool
-	cmd := a.Leaf("ps [JOB]", "List running instances with their restarts and ports",
+	cmd := a.Remote("ps [JOB]", "List running instances with their restarts and ports",
 		"Lists the allocations of JOB, or of the whole namespace, that have not terminated. For a periodic or parameterized job, shows the latest run.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			filter := `status == "pending" or status == "running" or status == "unknown"`
 			if all {
 				filter = ""
@@ -37,7 +32,7 @@ func PsCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, &o, allocs, func() error {
+			return cli.ShowList(a, allocs, func() error {
 				if len(allocs) == 0 {
 					a.Printf("No instances are running. For details, run: %s\n", strings.Join(append([]string{a.Qualify(c.Namespace(), "berth job status")}, args...), " "))
 					return nil
@@ -51,9 +46,8 @@ func PsCommand(a *cli.App) *cobra.Command {
 		})
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "also list terminated allocations")
 	cli.RegisterLong(cmd, &long)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // listInstances returns the allocations that req selects, by job and instance. args may name a job.
@@ -65,11 +59,7 @@ func listInstances(ctx context.Context, c *client.Client, args []string, req *be
 		}
 		req.Job = job.GetName()
 	}
-	allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-		req.PageToken = token
-		r, err := c.Allocs.ListAllocs(ctx, req)
-		return r.GetAllocs(), r.GetNextPageToken(), err
-	})
+	allocs, err := client.All(ctx, c.Allocs.ListAllocs, req, (*berthv1.ListAllocsResponse).GetAllocs)
 	slices.SortStableFunc(allocs, func(a, b *berthv1.Alloc) int {
 		return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetJob(), b.GetJob()), follow.CompareInstances(a, b))
 	})
@@ -78,10 +68,7 @@ func listInstances(ctx context.Context, c *client.Client, args []string, req *be
 
 // unreadyInstances returns why service instances get no traffic, by allocation ID.
 func unreadyInstances(ctx context.Context, c *client.Client) (map[string]string, error) {
-	services, err := cli.Collect(func(token string) ([]*berthv1.ServiceSummary, string, error) {
-		r, err := c.Services.ListServices(ctx, &berthv1.ListServicesRequest{PageToken: token})
-		return r.GetServices(), r.GetNextPageToken(), err
-	})
+	services, err := client.All(ctx, c.Services.ListServices, &berthv1.ListServicesRequest{}, (*berthv1.ListServicesResponse).GetServices)
 	reasons := map[string]string{}
 	for _, s := range services {
 		if s.GetReady() == s.GetInstances() {

@@ -12,7 +12,6 @@ import (
 )
 
 func jobRevert(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var w follow.WatchFlags
 	var check checkFlag
 	var cmd *cobra.Command
@@ -36,11 +35,10 @@ func jobRevert(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return follow.Version(ctx, a, c, args[0], r, &o, &w)
+			return follow.Version(ctx, a, c, args[0], r, &w)
 		})
 	w.Register(cmd)
 	check.register(cmd)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -48,7 +48,7 @@ type rowJob struct {
 // runRows submits the spec once for each row of a table whose columns are the spec's variables.
 // Nothing is submitted unless every row produces a valid job. w.wait bounds the total wait for all
 // rows.
-func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.SpecFlags, o *cli.Output, w *follow.WatchFlags) error {
+func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.SpecFlags, w *follow.WatchFlags) error {
 	rows, err := loadRows(a, spec, file, f)
 	if err != nil {
 		return cli.NothingSubmitted(err)
@@ -67,7 +67,7 @@ func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.Spe
 			r.await(ctx, waitCtx, c)
 		}
 	}
-	if err := showRows(a, o, rows); err != nil {
+	if err := showRows(a, rows); err != nil {
 		return err
 	}
 	return rowsExit(ctx, rows)
@@ -220,13 +220,13 @@ func (r *rowJob) handle(eval *berthv1.Evaluation) {
 	}
 }
 
-func showRows(a *cli.App, o *cli.Output, rows []*rowJob) error {
-	if o.Structured() {
+func showRows(a *cli.App, rows []*rowJob) error {
+	if a.Structured() {
 		raw, err := json.Marshal(rows)
 		if err != nil {
 			return err
 		}
-		return ui.PrintJSON(a.Out, raw, o.Template)
+		return a.PrintJSON(raw)
 	}
 	t := ui.NewTable(ui.Column{Title: "ROW", Right: true}, ui.Column{Title: "JOB"}, ui.Column{Title: "VERSION", Right: true, Drop: 1},
 		ui.Column{Title: "RESULT"}, ui.Column{Title: "PLACED", Right: true, Drop: 2}, ui.Column{Title: "PROBLEM", Drop: 3, Shrink: 20})

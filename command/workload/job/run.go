@@ -19,7 +19,6 @@ import (
 
 func jobPlan(a *cli.App) *cobra.Command {
 	var f specfile.SpecFlags
-	var o cli.Output
 	diff := true
 	cmd := a.Leaf("plan FILE", "Preview the changes that a job spec would make",
 		"Shows the changes without submitting the job. If there are changes, the last line is a `berth job run -check-index` command that submits them, unless the job is modified first.\nExit codes: 0 if there are no changes, 1 if there are changes, 255 on error.",
@@ -36,7 +35,7 @@ func jobPlan(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(&o, r, func() error { printPlan(a, job, f.CommandLine()+" "+shellescape.Quote(args[0]), r); return nil }); err != nil {
+			if err := a.Show(r, func() error { printPlan(a, job, f.CommandLine()+" "+shellescape.Quote(args[0]), r); return nil }); err != nil {
 				return err
 			}
 			if r.GetChanges() {
@@ -47,8 +46,7 @@ func jobPlan(a *cli.App) *cobra.Command {
 	cmd.Annotations = map[string]string{cli.AnnotationPlan: "yes"}
 	f.Register(cmd)
 	cmd.Flags().BoolVar(&diff, "diff", true, "show the changed fields")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printPlan(a *cli.App, job *berthv1.Job, spec string, r *berthv1.PlanJobResponse) {
@@ -103,7 +101,6 @@ func formatPlanned(g *berthv1.GroupOutcome) string {
 // RunCommand returns `berth job run`.
 func RunCommand(a *cli.App) *cobra.Command {
 	var f specfile.SpecFlags
-	var o cli.Output
 	var w follow.WatchFlags
 	var check checkFlag
 	var rows string
@@ -116,7 +113,7 @@ func RunCommand(a *cli.App) *cobra.Command {
 			"With -follow, the exit code is 0 if the job completes, and otherwise the exit code of the failed task.",
 		func(ctx context.Context, args []string) error {
 			if rows != "" {
-				return runRows(ctx, a, args[0], rows, &f, &o, &w)
+				return runRows(ctx, a, args[0], rows, &f, &w)
 			}
 			job, err := specfile.LoadJob(a, args[0], &f)
 			if err != nil {
@@ -133,22 +130,21 @@ func RunCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return reportSubmission(ctx, a, c, job, r, &o, &w)
+			return reportSubmission(ctx, a, c, job, r, &w)
 		})
 	f.Register(cmd)
 	w.Register(cmd)
 	check.register(cmd)
-	o.Register(cmd)
 	cmd.Flags().StringVar(&rows, "rows", "", "submit the spec once per row of a CSV or xlsx `file` whose header names the variables; nothing is submitted unless all rows are valid, and -wait applies to all rows together (default: no wait)")
 	cmd.MarkFlagsMutuallyExclusive("rows", "check-index")
 	w.RegisterFollow(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // reportSubmission prints the response to a registration, or watches the job start.
-func reportSubmission(ctx context.Context, a *cli.App, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, o *cli.Output, w *follow.WatchFlags) error {
-	if o.Structured() {
-		return a.Show(o, r, nil)
+func reportSubmission(ctx context.Context, a *cli.App, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, w *follow.WatchFlags) error {
+	if a.Structured() {
+		return a.Show(r, nil)
 	}
 	a.Warn(r.GetWarnings())
 	if job.IsParent() {

@@ -60,7 +60,6 @@ func getSidecar(ctx context.Context, a *cli.App, name string) (*berthv1.Resource
 
 // sidecarChange returns a command that edits a sidecar's spec with check-and-set.
 func sidecarChange(a *cli.App, use, short, long, done string, edit func(*berthv1.Resource, *berthv1.Sidecar) error) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
 		r, err := getSidecar(ctx, a, args[0])
 		if err != nil {
@@ -80,17 +79,15 @@ func sidecarChange(a *cli.App, use, short, long, done string, edit func(*berthv1
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, resp.GetResource(), func() error {
+		return a.Show(resp.GetResource(), func() error {
 			a.Printf("%s sidecar %s. Show its progress with: berth sidecar status %[2]s\n", done, r.GetName())
 			return nil
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func sidecarStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("status NAME", "Show the progress of a sidecar's update", "Lists the first 20 jobs that are being updated or are blocked.", func(ctx context.Context, args []string) error {
 		r, err := getSidecar(ctx, a, args[0])
 		if err != nil {
@@ -100,7 +97,7 @@ func sidecarStatus(a *cli.App) *cobra.Command {
 		if r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 			s.State, s.Failure = "pending", ""
 		}
-		return a.Show(&o, s, func() error {
+		return a.Show(s, func() error {
 			a.Printf("Sidecar %s: %s\nJobs: %d current, %d updating, %d queued, %d blocked\n", r.GetName(), s.GetState(), s.GetCurrent(), s.GetUpdating(), s.GetQueued(), s.GetBlocked())
 			if s.GetFailure() != "" {
 				a.Printf("Failure: %s\nApply a fix, or run: berth sidecar revert %s\n", s.GetFailure(), r.GetName())
@@ -116,6 +113,5 @@ func sidecarStatus(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }

@@ -14,16 +14,11 @@ import (
 )
 
 func jobStart(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var w follow.WatchFlags
-	cmd := a.Leaf("start JOB", "Start a stopped job, or retry a failed one",
+	cmd := a.Remote("start JOB", "Start a stopped job, or retry a failed one",
 		"Submits the job's stored definition again, and watches it like `berth job run`. A failed batch job reruns only its failed instances. "+
 			"A job that is running is not affected.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 			if err != nil {
 				return err
@@ -31,13 +26,12 @@ func jobStart(a *cli.App) *cobra.Command {
 			if err := checkResubmit(job, &w); err != nil {
 				return err
 			}
-			return resubmit(ctx, a, c, job, &o, &w)
+			return resubmit(ctx, a, c, job, &w)
 		})
 	w.Register(cmd)
-	o.Register(cmd)
 	w.RegisterFollow(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // checkResubmit returns an error if a stored job cannot be submitted again. The servers set the
@@ -51,12 +45,12 @@ func checkResubmit(job *berthv1.Job, w *follow.WatchFlags) error {
 }
 
 // resubmit registers a stored job again, unless it has changed since it was read.
-func resubmit(ctx context.Context, a *cli.App, c *client.Client, job *berthv1.Job, o *cli.Output, w *follow.WatchFlags) error {
+func resubmit(ctx context.Context, a *cli.App, c *client.Client, job *berthv1.Job, w *follow.WatchFlags) error {
 	r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: true, CheckRevision: job.GetSpecRevision()})
 	if err != nil {
 		return err
 	}
-	return reportSubmission(ctx, a, c, job, r, o, w)
+	return reportSubmission(ctx, a, c, job, r, w)
 }
 
 // RestartCommand returns `berth job restart`.
@@ -65,16 +59,12 @@ func RestartCommand(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var task string
 	var timeout time.Duration
-	cmd := a.Leaf("restart JOB", "Restart a job's instances, or run a finished job again",
+	cmd := a.Remote("restart JOB", "Restart a job's instances, or run a finished job again",
 		"Restarts the running instances in place, one at a time, and waits until each has started and its services stay ready for -settle. "+
 			"The restart stops at the first instance that exits or is not ready after -timeout. Ctrl-C leaves the remaining instances untouched.\n"+
 			"A batch gang, or a service gang with gang_restart, restarts as a whole if any member is selected, unless -task is set. This uses no retry.\n"+
 			"A job that is stopped, or whose instances have all exited, is run again from the start, with all its instances, and watched like `berth job run`.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+		func(ctx context.Context, c *client.Client, args []string) error {
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 			if err != nil {
 				return err
@@ -133,5 +123,5 @@ func rerun(ctx context.Context, a *cli.App, c *client.Client, job *berthv1.Job, 
 			return err
 		}
 	}
-	return resubmit(ctx, a, c, job, &cli.Output{}, w)
+	return resubmit(ctx, a, c, job, w)
 }

@@ -13,35 +13,33 @@ import (
 
 // StatusCommand returns `berth status`.
 func StatusCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var long bool
 	cmd := a.Leaf("status [JOB|ALLOC|NODE]", "Show a job, an allocation or a node",
 		"Takes a job name, an allocation ID, or a node name or ID, and tries them in this order. IDs may be unique prefixes. Without an argument, lists the jobs in the namespace.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
-				return listJobs(ctx, a, &o, false)
+				return listJobs(ctx, a, false)
 			}
-			return showAny(ctx, a, &o, args[0], long)
+			return showAny(ctx, a, args[0], long)
 		})
-	o.Register(cmd)
 	cli.RegisterLong(cmd, &long)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // showAny shows the job, the allocation or the node that name identifies.
-func showAny(ctx context.Context, a *cli.App, o *cli.Output, name string, long bool) error {
-	jobErr := showJob(ctx, a, o, name, long)
+func showAny(ctx context.Context, a *cli.App, name string, long bool) error {
+	jobErr := showJob(ctx, a, name, long)
 	if !problem.Is(jobErr, problem.NotFound) && !problem.Is(jobErr, problem.Denied) {
 		return jobErr
 	}
 	absent := func(err error) bool { return problem.Is(err, problem.NotFound) || problem.Is(err, problem.Denied) }
 	if len(name) >= cli.MinIDPrefix {
-		if err := alloc.ShowAlloc(ctx, a, o, name); !absent(err) {
+		if err := alloc.ShowAlloc(ctx, a, name); !absent(err) {
 			return err
 		}
 	}
-	if err := node.Show(ctx, a, o, name, long); !absent(err) && (len(name) >= cli.MinIDPrefix || !problem.Is(err, problem.Invalid)) {
+	if err := node.Show(ctx, a, name, long); !absent(err) && (len(name) >= cli.MinIDPrefix || !problem.Is(err, problem.Invalid)) {
 		return err
 	}
 	return jobErr

@@ -45,7 +45,6 @@ type taskUsage struct {
 
 // TopCommand returns `berth top`.
 func TopCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var long bool
 	var node, order string
 	cmd := a.Leaf("top [JOB]", "Show the CPU and memory usage of running tasks",
@@ -67,14 +66,13 @@ func TopCommand(a *cli.App) *cobra.Command {
 			}
 			return 0
 		})
-		return printUsage(a, &o, rows, long)
+		return printUsage(a, rows, long)
 	}
 	cmd.Flags().StringVar(&node, "node", "", "measure only the tasks on this `node`")
 	cmd.Flags().StringVar(&order, "sort", "cpu", "sort by `key`: cpu, memory or name")
 	cli.RegisterLong(cmd, &long)
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // measureAll returns the usage of the selected tasks, by name. An allocation that cannot be
@@ -168,13 +166,13 @@ func usageBetween(alloc *berthv1.Alloc, before, after *berthv1.AllocStats) (rows
 	return rows
 }
 
-func printUsage(a *cli.App, o *cli.Output, rows []taskUsage, long bool) error {
-	if o.Structured() {
+func printUsage(a *cli.App, rows []taskUsage, long bool) error {
+	if a.Structured() {
 		raw, err := json.Marshal(rows)
 		if err != nil {
 			return err
 		}
-		return ui.PrintJSON(a.Out, raw, o.Template)
+		return a.PrintJSON(raw)
 	}
 	if len(rows) == 0 {
 		a.Printf("No running task reports its usage.\n")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/workload/follow"
@@ -24,47 +25,32 @@ func EvalCommands(a *cli.App) *cobra.Command {
 }
 
 func evalStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			e, err := c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: args[0]})
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, e, func() error { PrintEvaluation(a, e); return nil })
+			return a.Show(e, func() error { PrintEvaluation(a, e); return nil })
 		})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteEvaluations
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func evalList(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var long bool
 	var job string
-	cmd := a.Leaf("list", "List evaluations", "",
-		func(ctx context.Context, _ []string) error {
-			c, err := a.API()
+	cmd := a.Remote("list", "List evaluations", "",
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			evals, err := client.All(ctx, c.Evaluations.ListEvaluations, &berthv1.ListEvaluationsRequest{Job: job}, (*berthv1.ListEvaluationsResponse).GetEvaluations)
 			if err != nil {
 				return err
 			}
-			evals, err := cli.Collect(func(token string) ([]*berthv1.Evaluation, string, error) {
-				r, err := c.Evaluations.ListEvaluations(ctx, &berthv1.ListEvaluationsRequest{Job: job, PageToken: token})
-				return r.GetEvaluations(), r.GetNextPageToken(), err
-			})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a, &o, evals, func() error { return printEvaluations(a, evals, long) })
+			return cli.ShowList(a, evals, func() error { return printEvaluations(a, evals, long) })
 		})
 	cmd.Flags().StringVar(&job, "job", "", "list only the evaluations of this `job`")
 	cli.RegisterLong(cmd, &long)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) error {
@@ -122,7 +108,6 @@ func FormatOutcome(g *berthv1.GroupOutcome) string {
 
 // ExplainCommand returns `berth explain`.
 func ExplainCommand(a *cli.App) *cobra.Command {
-	var o cli.Output
 	cmd := a.Leaf("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
 		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. For a finished evaluation, shows the original result.",
 		func(ctx context.Context, args []string) error {
@@ -130,11 +115,10 @@ func ExplainCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, e, func() error { return printExplainResult(ctx, a, e) })
+			return a.Show(e, func() error { return printExplainResult(ctx, a, e) })
 		})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func findEvaluation(ctx context.Context, a *cli.App, name string) (*berthv1.Evaluation, error) {
@@ -191,10 +175,7 @@ func printFailed(ctx context.Context, a *cli.App, e *berthv1.Evaluation) (found 
 	if err != nil {
 		return false, err
 	}
-	allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-		r, err := c.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Job: e.GetJob(), Namespace: e.GetNamespace(), Filter: `status == "failed"`, PageToken: token})
-		return r.GetAllocs(), r.GetNextPageToken(), err
-	})
+	allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Job: e.GetJob(), Namespace: e.GetNamespace(), Filter: `status == "failed"`}, (*berthv1.ListAllocsResponse).GetAllocs)
 	for _, alloc := range allocs {
 		if at := cli.RescheduleTime(alloc); at != nil {
 			found = true

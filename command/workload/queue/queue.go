@@ -17,7 +17,6 @@ import (
 
 // Command returns `berth queue`.
 func Command(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var limit uint32
 	cmd := a.Leaf("queue", "Show the waiting jobs in order, and each namespace's share",
 		"Jobs are listed in the order in which they are offered free capacity, with the reason why each is waiting. "+
@@ -29,14 +28,13 @@ func Command(a *cli.App) *cobra.Command {
 		if !cmd.Flags().Changed("namespace") {
 			req.Namespace = "*"
 		}
-		return showQueue(cmd.Context(), a, &o, req)
+		return showQueue(cmd.Context(), a, req)
 	}
 	cmd.Flags().Uint32Var(&limit, "limit", 100, "list at most this `number` of jobs, up to 10000")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
-func showQueue(ctx context.Context, a *cli.App, o *cli.Output, req *berthv1.GetQueueRequest) error {
+func showQueue(ctx context.Context, a *cli.App, req *berthv1.GetQueueRequest) error {
 	c, err := a.API()
 	if err != nil {
 		return err
@@ -45,7 +43,7 @@ func showQueue(ctx context.Context, a *cli.App, o *cli.Output, req *berthv1.GetQ
 	if err != nil {
 		return err
 	}
-	return a.Show(o, q, func() error {
+	return a.Show(q, func() error {
 		if err := printQueuedJobs(a, q, time.Now()); err != nil {
 			return err
 		}

@@ -24,20 +24,12 @@ func ReservationCommands(a *cli.App) *cobra.Command {
 }
 
 func reservationList(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list", "List reservations", "", func(ctx context.Context, _ []string) error {
-		c, err := a.API()
+	cmd := a.Remote("list", "List reservations", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		list, err := client.All(ctx, c.Reservations.ListReservations, &berthv1.ListReservationsRequest{}, (*berthv1.ListReservationsResponse).GetReservations)
 		if err != nil {
 			return err
 		}
-		list, err := cli.Collect(func(token string) ([]*berthv1.Reservation, string, error) {
-			r, err := c.Reservations.ListReservations(ctx, &berthv1.ListReservationsRequest{PageToken: token})
-			return r.GetReservations(), r.GetNextPageToken(), err
-		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, &o, list, func() error {
+		return cli.ShowList(a, list, func() error {
 			if len(list) == 0 {
 				a.Printf("No reservations. Create one with: berth reservation create NAME\n")
 				return nil
@@ -53,8 +45,7 @@ func reservationList(a *cli.App) *cobra.Command {
 			return a.Table(t)
 		})
 	})
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // formatPeriod describes when a reservation is active.
@@ -110,21 +101,15 @@ func usersOf(r *berthv1.Reservation) string {
 }
 
 func reservationStatus(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("status NAME", "Show a reservation and its nodes", "", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("status NAME", "Show a reservation and its nodes", "", func(ctx context.Context, c *client.Client, args []string) error {
 		r, err := c.Reservations.GetReservation(ctx, &berthv1.GetReservationRequest{Name: args[0]})
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error { return printReservation(ctx, a, c, r) })
+		return a.Show(r, func() error { return printReservation(ctx, a, c, r) })
 	})
-	o.Register(cmd)
 	cmd.ValidArgsFunction = completeReservations(a)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printReservation(ctx context.Context, a *cli.App, c *client.Client, r *berthv1.Reservation) error {
@@ -158,7 +143,6 @@ const reservationHelp = "While the reservation is active, only permitted jobs th
 	"With -cron-begin and -cron-end, the reservation recurs. Its jobs are stopped at the end of each period and start again in the next."
 
 func reservationCreate(a *cli.App) *cobra.Command {
-	var o cli.Output
 	var description, pool, start, end string
 	var jobs, namespaces, constraints []string
 	var count uint32
@@ -196,7 +180,7 @@ func reservationCreate(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(&o, r, func() error { return printReservation(cmd.Context(), a, c, r) })
+		return a.Show(r, func() error { return printReservation(cmd.Context(), a, c, r) })
 	}
 	cmd.Flags().StringVar(&description, "description", "", "`text` that describes the reservation")
 	cmd.Flags().StringArrayVar(&jobs, "job", nil, "`job` or namespace/job that may use the reservation; repeatable")
@@ -210,8 +194,7 @@ func reservationCreate(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&schedule.End, "cron-end", "", "cron `expression` for the end of each period")
 	cmd.Flags().StringVar(&schedule.TimeZone, "time-zone", "", "time `zone` of the cron expressions, such as Europe/Berlin (default UTC)")
 	cmd.Flags().BoolVar(&schedule.KeepRunning, "keep-running", false, "let allocations run past the end of a period")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // parseConstraint parses "attribute=value" or "attribute operator value".
@@ -239,11 +222,7 @@ func parseTime(flag, text string, now time.Time) (*timestamppb.Timestamp, error)
 }
 
 func reservationDelete(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("delete NAME", "Delete a reservation and release its nodes", "Running allocations are not affected.", func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	cmd := a.Remote("delete NAME", "Delete a reservation and release its nodes", "Running allocations are not affected.", func(ctx context.Context, c *client.Client, args []string) error {
 		if _, err := c.Reservations.DeleteReservation(ctx, &berthv1.DeleteReservationRequest{Name: args[0]}); err != nil {
 			return err
 		}

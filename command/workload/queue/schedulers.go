@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -21,13 +22,8 @@ func SchedulerCommands(a *cli.App) *cobra.Command {
 }
 
 func schedulerList(a *cli.App) *cobra.Command {
-	var o cli.Output
-	cmd := a.Leaf("list [NAME]", "List external schedulers with their queued and claimed evaluations", "",
-		func(ctx context.Context, args []string) error {
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
+	cmd := a.Remote("list [NAME]", "List external schedulers with their queued and claimed evaluations", "",
+		func(ctx context.Context, c *client.Client, args []string) error {
 			q := &berthv1.ListSchedulersRequest{}
 			if len(args) > 0 {
 				q.Name = args[0]
@@ -36,11 +32,10 @@ func schedulerList(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(&o, r, func() error { return printSchedulers(a, r) })
+			return a.Show(r, func() error { return printSchedulers(a, r) })
 		})
 	cmd.Args = cobra.MaximumNArgs(1)
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func printSchedulers(a *cli.App, r *berthv1.ListSchedulersResponse) error {

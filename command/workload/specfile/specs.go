@@ -142,14 +142,13 @@ func JobInit(a *cli.App) *cobra.Command {
 // JobValidate returns `berth job validate`.
 func JobValidate(a *cli.App) *cobra.Command {
 	var f SpecFlags
-	var o cli.Output
 	var local bool
 	cmd := a.Leaf("validate FILE", "Validate a job spec",
 		"FILE is a job spec in HCL, JSON or YAML, or - for standard input. Checks that depend on the cluster run on a server, unless -local is set.",
 		func(ctx context.Context, args []string) error {
 			job, err := LoadJob(a, args[0], &f)
 			if err != nil {
-				showSpecProblems(a, &o, err)
+				showSpecProblems(a, err)
 				return cli.NothingSubmitted(err)
 			}
 			r := &berthv1.ValidateJobResponse{Warnings: jobspec.Warnings(job)}
@@ -167,8 +166,8 @@ func JobValidate(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			if o.Structured() {
-				if err := a.Show(&o, r, nil); err != nil {
+			if a.Structured() {
+				if err := a.Show(r, nil); err != nil {
 					return err
 				}
 				if len(r.GetProblems()) > 0 {
@@ -185,21 +184,20 @@ func JobValidate(a *cli.App) *cobra.Command {
 		})
 	f.Register(cmd)
 	cmd.Flags().BoolVar(&local, "local", false, "run only local checks")
-	o.Register(cmd)
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 // showSpecProblems prints the error of a spec that cannot be loaded as a validation result, if o
 // selects structured output.
-func showSpecProblems(a *cli.App, o *cli.Output, err error) {
-	if !o.Structured() {
+func showSpecProblems(a *cli.App, err error) {
+	if !a.Structured() {
 		return
 	}
 	r := &berthv1.ValidateJobResponse{}
 	for _, p := range cli.Flatten([]*problem.Error{problem.From(err)}) {
 		r.Problems = append(r.Problems, p.Proto())
 	}
-	_ = a.Show(o, r, nil) // the caller reports err, which takes precedence
+	_ = a.Show(r, nil) // the caller reports err, which takes precedence
 }
 
 // joinProblems combines the problems from the API into one error.
