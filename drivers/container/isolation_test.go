@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/container/internal/stage"
 	"github.com/berthd/berth/drivers/drivertest"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/testkit/testimage"
 	"github.com/berthd/berth/internal/workload/userns"

@@ -24,7 +24,7 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/container/internal/daemon"
 	"github.com/berthd/berth/drivers/container/internal/spec"
-	"github.com/berthd/berth/drivers/container/internal/stage"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/container/internal/stage"
+	"github.com/berthd/berth/drivers/internal/stage"
 )
 
 // createdFile is written to the state directory before anything is created for a task. If the file

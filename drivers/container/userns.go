@@ -12,7 +12,7 @@ import (
 	"github.com/moby/sys/userns"
 
 	"github.com/berthd/berth/drivers/container/internal/spec"
-	"github.com/berthd/berth/drivers/container/internal/stage"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/internal/lib/distro"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
-	"github.com/berthd/berth/drivers/container/internal/stage"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/internal/lib/delay"
 )
 

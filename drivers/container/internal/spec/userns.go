@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/container/internal/stage"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/problem"
 )
 
