@@ -96,6 +96,9 @@ type Volume struct {
 	Thick bool `json:"thick,omitempty"`
 	// Blank is set if no VM has used the volume. Prepare then writes the disk's image to it.
 	Blank bool `json:"blank,omitempty"`
+	// RewindTimeMs is when the volume last got earlier content outside an operation of its VM, in Unix
+	// milliseconds, or 0.
+	RewindTimeMs int64 `json:"rewind_time_ms,omitempty"`
 	// IOPS and BandwidthMiB are limits per second. 0: unlimited.
 	IOPS         uint64 `json:"iops,omitempty"`
 	BandwidthMiB uint64 `json:"bandwidth_mib,omitempty"`

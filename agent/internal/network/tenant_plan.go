@@ -93,8 +93,8 @@ func portOf(t *hook.Task, g *berthv1.AttachmentGrant) (tenantPort, error) {
 	if t.Spec.HasNetworkStack() {
 		vm := &berthv1.QemuConfig{}
 		_ = config.Decode(t.Resolved.Config, vm) // the driver reports an invalid config
-		p.MultiQueue = len(vm.GetNics()) == 0 && vm.MultiQueue(nil) ||
-			slices.ContainsFunc(vm.GetNics(), func(n *berthv1.QemuNic) bool { return n.GetNetwork() == p.Network && vm.MultiQueue(n) })
+		p.MultiQueue = len(vm.GetNics()) == 0 && new(berthv1.QemuNic).MultiQueue(vm.GetHardwareVersion()) ||
+			slices.ContainsFunc(vm.GetNics(), func(n *berthv1.QemuNic) bool { return n.GetNetwork() == p.Network && n.MultiQueue(vm.GetHardwareVersion()) })
 	}
 	p.Device = deviceName(PortPrefix, t.ID, p.Port, p.MAC, p.Addresses, p.MultiQueue)
 	return p, nil

@@ -60,7 +60,7 @@ func TestTenantQueuesMatchTheTap(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := m.Queues("default"); got != c.want || got > 1 != in.Config.MultiQueue(in.Nics[0].Config) {
+		if got := m.Queues("default"); got != c.want || got > 1 != in.Nics[0].Config.MultiQueue(c.version) {
 			t.Errorf("%+v: %d queues", c, got)
 		}
 	}

@@ -41,7 +41,7 @@ func (b *builder) nics(c *cpus) error {
 			queues = queuesOf(n.Config, c.count)
 			err = b.tap(n, id, i, queues)
 		case ModeTenant:
-			if b.in.Config.MultiQueue(n.Config) { // QEMU opens a multi-queue tap only for several queues
+			if n.Config.MultiQueue(b.in.Config.GetHardwareVersion()) { // QEMU opens a multi-queue tap only for several queues
 				queues = queuesOf(n.Config, max(c.count, 2))
 			}
 			b.part.Tap, b.part.NoOffloads = n.Tap, n.NoOffloads

@@ -58,10 +58,9 @@ func (x *VMHardware) MachineVersion() string {
 	return version
 }
 
-// MultiQueue reports whether an interface on a tenant network has several queues. It depends only on the config,
-// because the agent creates the tap before the driver knows the VM's vCPUs and stored hardware.
-func (x *QemuConfig) MultiQueue(n *QemuNic) bool {
-	return n.GetQueues() > 1 || n.GetQueues() == 0 && x.GetHardwareVersion() > OriginalHardware && cmp.Or(n.GetModel(), "virtio") == "virtio"
+// MultiQueue reports whether an interface on a tenant network has several queues with a hardware version.
+func (x *QemuNic) MultiQueue(hardwareVersion uint32) bool {
+	return x.GetQueues() > 1 || x.GetQueues() == 0 && hardwareVersion > OriginalHardware && cmp.Or(x.GetModel(), "virtio") == "virtio"
 }
 
 // VMHost returns what the node reports about the VMs that it can run, or nil.
@@ -111,5 +110,5 @@ func (x *VMHardware) WithoutCPU() *VMHardware {
 	if x == nil {
 		return nil
 	}
-	return &VMHardware{Version: x.GetVersion(), MachineType: x.GetMachineType(), GenerationId: x.GetGenerationId(), Accel: x.GetAccel()}
+	return &VMHardware{Version: x.GetVersion(), MachineType: x.GetMachineType(), GenerationId: x.GetGenerationId(), RewindTimeMs: x.GetRewindTimeMs(), Accel: x.GetAccel()}
 }
