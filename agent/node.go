@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/fleet/checkfiles"
 	"github.com/berthd/berth/internal/lib/startup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -228,6 +229,9 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	}
 	if a.cfg.MetricsAddress != "" {
 		n.Attributes[berthv1.AttributeMetricsAddress] = a.cfg.MetricsAddress
+	}
+	if dir := checkfiles.Dir(); dir != "" {
+		n.Attributes[berthv1.AttributeCheckFiles] = dir
 	}
 	if a.cfg.Region != "" {
 		n.Attributes[inventory.AttrRegion] = a.cfg.Region

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/drivers/mock"
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/fleet/checkfiles"
 	"github.com/berthd/berth/problem"
 )
 
@@ -140,7 +141,7 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 	}
 	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
 	images := image.Config{
-		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
+		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, PackageDir: checkfiles.Dir(), Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
 		Egress: egressPolicy(d.cfg),
 	}
 	return qemu.New(qemu.Config{

@@ -4,11 +4,13 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/container"
 	"github.com/berthd/berth/drivers/exec"
+	"github.com/berthd/berth/internal/fleet/checkfiles"
 	"github.com/berthd/berth/problem"
 )
 
@@ -28,6 +30,9 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 	}
 	if len(c.ImageDirs) == 0 && d.opts.Dev {
 		cfg.Images.ArchiveDirs = []string{"/"}
+	}
+	if dir := checkfiles.Dir(); dir != "" {
+		cfg.Images.ArchiveDirs = append(slices.Clip(cfg.Images.ArchiveDirs), dir)
 	}
 	if len(c.CertsDirs) == 0 {
 		cfg.Images.CertsDirs = []string{"/etc/containerd/certs.d", "/etc/docker/certs.d"}

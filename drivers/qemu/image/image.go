@@ -33,6 +33,8 @@ type Config struct {
 	MaxImageBytes, MaxVirtualBytes int64
 	// HostDirs are the directories in which images may be referenced by absolute path.
 	HostDirs []string
+	// PackageDir is like one of those for the files of Berth's own package, which need no signature. It may be empty.
+	PackageDir string
 	// Egress restricts the addresses that images are downloaded from.
 	Egress *egress.Policy
 	// Keys are minisign public keys ("RW..."). If there are any, every image from outside the

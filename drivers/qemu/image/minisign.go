@@ -26,10 +26,11 @@ func parseKey(text string) (minisign.PublicKey, error) {
 }
 
 // needsSignature reports whether an image must be signed. Images in the cluster's store are
-// trusted.
+// trusted, and so is the guest that Berth's own package installs.
 func (s *Store) needsSignature(o origin) bool {
 	_, cluster := o.(*clusterOrigin)
-	return len(s.keys) > 0 && !cluster
+	file, isFile := o.(*fileOrigin)
+	return len(s.keys) > 0 && !cluster && (!isFile || s.cfg.PackageDir == "" || file.root != s.cfg.PackageDir)
 }
 
 const maxSignature = 4 << 10

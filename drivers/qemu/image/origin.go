@@ -106,8 +106,8 @@ type fileOrigin struct{ root, path string }
 
 // hostFile accepts an absolute path inside one of the configured directories.
 func (s *Store) hostFile(path string) (origin, error) {
-	for _, dir := range s.cfg.HostDirs {
-		if rel, err := filepath.Rel(dir, filepath.Clean(path)); err == nil && filepath.IsLocal(rel) {
+	for _, dir := range append([]string{s.cfg.PackageDir}, s.cfg.HostDirs...) {
+		if rel, err := filepath.Rel(dir, filepath.Clean(path)); dir != "" && err == nil && filepath.IsLocal(rel) {
 			return &fileOrigin{root: dir, path: rel}, nil
 		}
 	}

@@ -41,7 +41,7 @@ func (h namespaces) get(ctx context.Context, id ID) (*Object, error) {
 func (h namespaces) list(ctx context.Context, _ string) ([]*Object, error) {
 	return collect(namespaceObject, func(token string) ([]*berthv1.Namespace, string, error) {
 		r, err := h.Namespaces.ListNamespaces(ctx, &berthv1.ListNamespacesRequest{PageToken: token})
-		return r.GetNamespaces(), r.GetNextPageToken(), err
+		return slices.DeleteFunc(r.GetNamespaces(), (*berthv1.Namespace).GetScratch), r.GetNextPageToken(), err
 	})
 }
 

@@ -67,8 +67,8 @@ var (
 )
 
 func validateMaintenance(s *berthv1.Maintenance) error {
-	if s.GetJob()+s.GetVerifyJob() == "" && !s.GetReboot() {
-		return resource.Invalid("job", "the maintenance would only drain its nodes").WithRemedy("set job, verify_job or reboot")
+	if s.GetJob()+s.GetVerifyJob() == "" && !s.GetReboot() && !s.GetCheck() {
+		return resource.Invalid("job", "the maintenance would only drain its nodes").WithRemedy("set job, verify_job, reboot or check")
 	}
 	for _, f := range [][2]string{{"job", s.GetJob()}, {"verify_job", s.GetVerifyJob()}} {
 		if f[1] != "" && !jobRef.MatchString(f[1]) {

@@ -23,7 +23,7 @@ const (
 
 // Sibling returns the program's path if it is in the directory of the running executable.
 func (n Name) Sibling() (path string, ok bool) {
-	path, err := exec.LookPath(filepath.Join(filepath.Dir(self()), string(n)))
+	path, err := exec.LookPath(filepath.Join(Dir(), string(n)))
 	return path, err == nil
 }
 
@@ -38,7 +38,7 @@ func (n Name) Find() (string, error) {
 	if runtime.GOOS != "linux" {
 		return "", problem.New(problem.NotFound, "", "this needs the program %s, which runs only on Linux", n).WithRemedy("run the command on a Linux host")
 	}
-	dir := filepath.Dir(self())
+	dir := Dir()
 	return "", problem.New(problem.NotFound, "", "%s is missing, and %s is not in PATH", filepath.Join(dir, string(n)), n).
 		WithRemedy("install Berth's package, or copy %s from the release archive to %s", n, dir)
 }
@@ -53,6 +53,9 @@ func (n Name) Helper(ctx context.Context, helper string) (*exec.Cmd, error) {
 	cmd.Args = []string{helper}
 	return cmd, nil
 }
+
+// Dir returns the directory of the running executable.
+func Dir() string { return filepath.Dir(self()) }
 
 // self returns the running executable's path without symbolic links. After an upgrade, the file may be gone.
 func self() string {

@@ -81,6 +81,27 @@ func (r *Repository) Adopt(ctx context.Context, owner string) error {
 	return err
 }
 
+// ForgetCluster deletes the backups that the scope's cluster has made under the namespace's name, including those of
+// deleted namesakes. Other clusters may share the repository, and keep theirs.
+func (r *Repository) ForgetCluster(ctx context.Context) error {
+	all, err := r.AllSnapshots(ctx, nil)
+	if err != nil {
+		return err
+	}
+	cluster, _, _ := strings.Cut(r.scope.GetOwner(), "/")
+	var ids []string
+	for _, s := range all {
+		if strings.HasPrefix(s.owner(), cluster+"/") {
+			ids = append(ids, s.ID)
+		}
+	}
+	done, err := r.Forget(ctx, ids...)
+	if err == nil && !done {
+		return problem.New(problem.Unavailable, "target", "the backup repository is in use")
+	}
+	return err
+}
+
 // Stored lists the backups of every kind and owner, oldest first.
 func (r *Repository) Stored(ctx context.Context) (stored []*berthv1.StoredBackup, err error) {
 	all, err := r.snapshots(ctx, nil)

@@ -8,6 +8,7 @@
 //	unpack PATH NAME                              extract one
 //	shell [COMMAND...]                            execute a command, by default a shell
 //	hold                                          do nothing until killed
+//	probe NAME [ARGUMENT...]                      run a test of package probe
 package tasktool
 
 // Name is the first word of an ExecStart that runs the tool.

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/berthd/berth/internal/fleet/probe"
 	"github.com/berthd/berth/internal/lib/filecopy"
 	"github.com/berthd/berth/internal/lib/reexec"
 )
@@ -62,6 +63,8 @@ func run(dir, verb string, args []string) (code int, err error) {
 			err = syscall.Exec(program, args, os.Environ())
 		}
 		return exitNotFound, err
+	case verb == probe.Verb:
+		return 0, probe.Run(args, os.Stdout)
 	case verb == "hold":
 		for {
 			time.Sleep(time.Hour)

@@ -48,7 +48,7 @@ type Maintenance struct {
 	Force bool `protobuf:"varint,9,opt,name=force,proto3" json:"force,omitempty"`
 	// Keep system jobs running during the drain.
 	IgnoreSystem bool `protobuf:"varint,10,opt,name=ignore_system,json=ignoreSystem,proto3" json:"ignore_system,omitempty"`
-	// How long job and verify_job may each take.
+	// How long job, verify_job and check may each take.
 	JobTimeout *durationpb.Duration `protobuf:"bytes,11,opt,name=job_timeout,json=jobTimeout,proto3" json:"job_timeout,omitempty"`
 	// How long a host may take to reboot, and then to become healthy.
 	RebootTimeout *durationpb.Duration `protobuf:"bytes,12,opt,name=reboot_timeout,json=rebootTimeout,proto3" json:"reboot_timeout,omitempty"`
@@ -65,6 +65,8 @@ type Maintenance struct {
 	// Also stop service instances that fit on no other node, within their disruption budgets, until their node
 	// returns. Instances that a local volume binds to the node are always stopped that way.
 	StopUnmovable bool `protobuf:"varint,18,opt,name=stop_unmovable,json=stopUnmovable,proto3" json:"stop_unmovable,omitempty"`
+	// Each node must pass a cluster check before it returns to service.
+	Check         bool `protobuf:"varint,19,opt,name=check,proto3" json:"check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -221,6 +223,13 @@ func (x *Maintenance) GetRetry() uint32 {
 func (x *Maintenance) GetStopUnmovable() bool {
 	if x != nil {
 		return x.StopUnmovable
+	}
+	return false
+}
+
+func (x *Maintenance) GetCheck() bool {
+	if x != nil {
+		return x.Check
 	}
 	return false
 }
@@ -389,7 +398,7 @@ type NodeMaintenance struct {
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Name   string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Rack   string                 `protobuf:"bytes,3,opt,name=rack,proto3" json:"rack,omitempty"`
-	// In order: "wait", "drain", "job", "reboot", "verify", "verify-job" and "return". Finally "done" or "skipped".
+	// In order: "wait", "drain", "job", "reboot", "verify", "verify-job", "check" and "return". Finally "done" or "skipped".
 	Step string `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"`
 	// The step has failed.
 	Failed bool `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
@@ -555,7 +564,7 @@ var File_berth_v1_maintenance_proto protoreflect.FileDescriptor
 
 const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/maintenance.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x06\n" +
+	"\x1aberth/v1/maintenance.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc8\x06\n" +
 	"\vMaintenance\x12!\n" +
 	"\x05nodes\x18\x01 \x03(\tB\v\xea\xe0\x18\a\xd2\x05\x04nodeR\x05nodes\x12$\n" +
 	"\x04pool\x18\x02 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\x04pool\x12H\n" +
@@ -582,7 +591,8 @@ const file_berth_v1_maintenance_proto_rawDesc = "" +
 	"\tcancelled\x18\x0f \x01(\bR\tcancelled\x12\x1f\n" +
 	"\x04skip\x18\x10 \x03(\tB\v\xea\xe0\x18\a\xd2\x05\x04nodeR\x04skip\x12\x14\n" +
 	"\x05retry\x18\x11 \x01(\rR\x05retry\x12+\n" +
-	"\x0estop_unmovable\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x04R\rstopUnmovable\"\xd8\x03\n" +
+	"\x0estop_unmovable\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x04R\rstopUnmovable\x12\x1a\n" +
+	"\x05check\x18\x13 \x01(\bB\x04\xf0\xe0\x18\x05R\x05check\"\xd8\x03\n" +
 	"\x11MaintenanceStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1a\n" +

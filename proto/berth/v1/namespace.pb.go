@@ -97,9 +97,11 @@ type Namespace struct {
 	Template string `protobuf:"bytes,11,opt,name=template,proto3" json:"template,omitempty"`
 	// NVIDIA IMEX channel of its GPU tasks, which no other namespace has. Servers assign it with the first
 	// job that requests a GPU.
-	ImexChannel    *uint32 `protobuf:"varint,20,opt,name=imex_channel,json=imexChannel,proto3,oneof" json:"imex_channel,omitempty"`
-	CreateRevision uint64  `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64  `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	ImexChannel *uint32 `protobuf:"varint,20,opt,name=imex_channel,json=imexChannel,proto3,oneof" json:"imex_channel,omitempty"`
+	// The namespace is the temporary one of a cluster check, and may use every pool and backup target. Servers set it.
+	Scratch        bool   `protobuf:"varint,40,opt,name=scratch,proto3" json:"scratch,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -216,6 +218,13 @@ func (x *Namespace) GetImexChannel() uint32 {
 		return *x.ImexChannel
 	}
 	return 0
+}
+
+func (x *Namespace) GetScratch() bool {
+	if x != nil {
+		return x.Scratch
+	}
+	return false
 }
 
 func (x *Namespace) GetCreateRevision() uint64 {
@@ -1098,7 +1107,7 @@ var File_berth_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe1\x04\n" +
+	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x81\x05\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x121\n" +
@@ -1112,7 +1121,8 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\amembers\x18\n" +
 	" \x03(\v2\x19.berth.v1.NamespaceMemberR\amembers\x12\x1a\n" +
 	"\btemplate\x18\v \x01(\tR\btemplate\x12,\n" +
-	"\fimex_channel\x18\x14 \x01(\rB\x04\xf0\xe0\x18\x05H\x00R\vimexChannel\x88\x01\x01\x12'\n" +
+	"\fimex_channel\x18\x14 \x01(\rB\x04\xf0\xe0\x18\x05H\x00R\vimexChannel\x88\x01\x01\x12\x1e\n" +
+	"\ascratch\x18( \x01(\bB\x04\xf0\xe0\x18\x05R\ascratch\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +

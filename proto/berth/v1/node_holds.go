@@ -9,6 +9,9 @@ import (
 // AttributeMetricsAddress is the address on which a node's agent serves Prometheus metrics.
 const AttributeMetricsAddress = "metrics.address"
 
+// AttributeCheckFiles is the directory in which a node has the guest and the image of a cluster check.
+const AttributeCheckFiles = "check.files"
+
 // Attributes with which an agent advertises the commands in its repair block.
 const (
 	// AttributeReboot is "true" if the agent has a reboot command.
@@ -41,16 +44,23 @@ func (x *Incident) Ended() bool { return x.GetEndTime() != nil }
 // MaintenanceOwner starts the owner of a maintenance's holds and jobs.
 const MaintenanceOwner = "maintenance/"
 
-// Maintenance returns the job's owner if that is a maintenance, or "".
+// CheckOwner starts the owner of a cluster check's jobs.
+const CheckOwner = "cluster_check/"
+
+// IsCheck reports whether the job is a test of a cluster check.
+func (x *Job) IsCheck() bool { return strings.HasPrefix(x.GetOwner(), CheckOwner) }
+
+// Maintenance returns the job's owner if that is a maintenance or a cluster check, or "".
 func (x *Job) Maintenance() string {
-	if strings.HasPrefix(x.GetOwner(), MaintenanceOwner) {
+	if strings.HasPrefix(x.GetOwner(), MaintenanceOwner) || x.IsCheck() {
 		return x.GetOwner()
 	}
 	return ""
 }
 
-// MaintainedBy reports whether the node is held by owner, a result of Job.Maintenance. The
-// maintenance's jobs run on the node although it is drained and ineligible.
+// MaintainedBy reports whether the jobs of owner, a result of Job.Maintenance, run on the node although it is
+// drained and ineligible. A maintenance must hold the node. A cluster check need not, because its purpose is to
+// test a host before it enters service.
 func (x *Node) MaintainedBy(owner string) bool {
-	return owner != "" && x.GetHold().GetOwner() == owner
+	return owner != "" && x.GetHold().GetOwner() == owner || strings.HasPrefix(owner, CheckOwner)
 }

@@ -50,7 +50,9 @@ type Remediation struct {
 	// Allow the step reinstall, which erases the node's root disk.
 	AllowWipe bool `protobuf:"varint,11,opt,name=allow_wipe,json=allowWipe,proto3" json:"allow_wipe,omitempty"`
 	// Start no step.
-	Paused        bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
+	Paused bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
+	// A repaired node must pass a cluster check before it returns to service.
+	Check         bool `protobuf:"varint,13,opt,name=check,proto3" json:"check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,6 +167,13 @@ func (x *Remediation) GetAllowWipe() bool {
 func (x *Remediation) GetPaused() bool {
 	if x != nil {
 		return x.Paused
+	}
+	return false
+}
+
+func (x *Remediation) GetCheck() bool {
+	if x != nil {
+		return x.Check
 	}
 	return false
 }
@@ -328,7 +337,7 @@ var File_berth_v1_remediation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_remediation_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/remediation.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xfa\x04\n" +
+	"\x1aberth/v1/remediation.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\x96\x05\n" +
 	"\vRemediation\x12$\n" +
 	"\x04pool\x18\x01 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\x04pool\x12H\n" +
 	"\vconstraints\x18\x02 \x03(\v2\x14.berth.v1.ConstraintB\x10\xea\xe0\x18\f\n" +
@@ -356,7 +365,8 @@ const file_berth_v1_remediation_proto_rawDesc = "" +
 	"\xea\xe0\x18\x06:\x04\"2m\"R\tstableFor\x12\x1d\n" +
 	"\n" +
 	"allow_wipe\x18\v \x01(\bR\tallowWipe\x12\x16\n" +
-	"\x06paused\x18\f \x01(\bR\x06paused\"v\n" +
+	"\x06paused\x18\f \x01(\bR\x06paused\x12\x1a\n" +
+	"\x05check\x18\r \x01(\bB\x04\xf0\xe0\x18\x05R\x05check\"v\n" +
 	"\x0fRemediationRule\x12&\n" +
 	"\n" +
 	"conditions\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\n" +

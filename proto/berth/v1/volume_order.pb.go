@@ -62,6 +62,8 @@ const (
 	VolumeOrder_verify_repository VolumeOrder_Action = 42
 	// Give the volume's namespace the backups of the owner in name.
 	VolumeOrder_adopt_backups VolumeOrder_Action = 43
+	// Delete the backups that this cluster has in the repositories of the volume's namespace, under any ID of that namespace.
+	VolumeOrder_delete_backups VolumeOrder_Action = 44
 	// Send the content as chunks.
 	VolumeOrder_send VolumeOrder_Action = 13
 	// Create the volume from the chunks that follow the order.
@@ -107,6 +109,7 @@ var (
 		41:  "list_stored",
 		42:  "verify_repository",
 		43:  "adopt_backups",
+		44:  "delete_backups",
 		13:  "send",
 		14:  "receive",
 		15:  "inspect",
@@ -138,6 +141,7 @@ var (
 		"list_stored":       41,
 		"verify_repository": 42,
 		"adopt_backups":     43,
+		"delete_backups":    44,
 		"send":              13,
 		"receive":           14,
 		"inspect":           15,
@@ -983,7 +987,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xdc\b\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xf0\b\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -999,7 +1003,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc1\x03\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -1026,7 +1030,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x11list_repositories\x10(\x12\x0f\n" +
 	"\vlist_stored\x10)\x12\x15\n" +
 	"\x11verify_repository\x10*\x12\x11\n" +
-	"\radopt_backups\x10+\x12\b\n" +
+	"\radopt_backups\x10+\x12\x12\n" +
+	"\x0edelete_backups\x10,\x12\b\n" +
 	"\x04send\x10\r\x12\v\n" +
 	"\areceive\x10\x0e\x12\v\n" +
 	"\ainspect\x10\x0f\x12\x0f\n" +

@@ -40,6 +40,8 @@ func (m *Manager) serveTarget(ctx context.Context, order *berthv1.VolumeOrder) (
 		return nil, r.Check(ctx)
 	case berthv1.VolumeOrder_adopt_backups:
 		return nil, r.Adopt(ctx, order.GetName())
+	case berthv1.VolumeOrder_delete_backups:
+		return nil, r.ForgetCluster(ctx)
 	case berthv1.VolumeOrder_list_stored:
 		all, err := r.Stored(ctx)
 		return &berthv1.VolumeResult{Stored: all}, err

@@ -23,7 +23,7 @@ import (
 // sessionVariable is set in the task of a session.
 const sessionVariable = "BERTH_SESSION"
 
-// Hook prepares the directory of a session's task.
+// Hook prepares the directory of a task whose main process is the tool: that of a session or of a cluster check.
 type Hook struct{ hook.SetupOnly }
 
 // Name implements hook.Hook.
@@ -31,6 +31,9 @@ func (Hook) Name() string { return "session" }
 
 // Setup installs the tool, and creates the directory for uploads.
 func (Hook) Setup(_ context.Context, t *hook.Task) (hook.Result, error) {
+	if t.Job.IsCheck() && Supports(t.Spec.GetDriver()) {
+		return hook.Result{}, hook.Transient(Install(t.Resolved.Dirs.Task))
+	}
 	if t.Job.GetSession() == nil || t.Spec.IsInjected() {
 		return hook.Result{}, nil
 	}

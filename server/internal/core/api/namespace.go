@@ -81,7 +81,7 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	}
 	ns := proto.CloneOf(q.GetNamespace())
 	ns.Id, ns.CreateRevision, ns.ModifyRevision, ns.DefaultQuota = "", 0, 0, nil
-	ns.Members, ns.Template = nil, "" // the FSM keeps the stored ones
+	ns.Members, ns.Template, ns.Scratch = nil, "", false // the FSM keeps the stored ones
 	if q.GetDryRun() {
 		return ns, nil
 	}

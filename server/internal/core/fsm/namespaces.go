@@ -30,6 +30,8 @@ func (a *applier) withServerFields(settings *berthv1.Namespace, name string) *be
 		n.Name, n.Id, n.CreateRevision, n.DefaultQuota = name, stored.GetId(), stored.GetCreateRevision(), stored.GetDefaultQuota()
 		if n.Members, n.Template = stored.GetMembers(), stored.GetTemplate(); stored == nil {
 			n.Id, n.CreateRevision = a.newNamespaceID(name), a.Revision()
+		} else {
+			n.Scratch = stored.GetScratch()
 		}
 	})
 }

@@ -42,7 +42,7 @@ func UsablePool(s State, namespace, name string) (Pool, error) {
 	switch allowed := p.Spec.GetNamespaces(); {
 	case !exists || r.GetDeleteTime() != nil:
 		return p, problem.New(problem.NotFound, "pool", "storage pool %.80q does not exist", name).WithRemedy("list the pools with berth volume pools")
-	case len(allowed) > 0 && !slices.Contains(allowed, namespace):
+	case len(allowed) > 0 && !slices.Contains(allowed, namespace) && !s.Namespace(namespace).GetScratch():
 		return p, problem.New(problem.Denied, "pool", "namespace %q may not use storage pool %q", namespace, name).
 			WithRemedy("use another pool, or ask an operator to add the namespace to the pool")
 	}

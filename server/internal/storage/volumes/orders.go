@@ -253,7 +253,7 @@ func (m *Manager) Target(view *state.View, namespace, name string) (*berthv1.Bac
 	switch allowed := target.GetNamespaces(); {
 	case target == nil:
 		return nil, nil, errNoTarget(name)
-	case len(allowed) > 0 && !slices.Contains(allowed, namespace):
+	case len(allowed) > 0 && !slices.Contains(allowed, namespace) && !view.Namespace(namespace).GetScratch():
 		return nil, nil, problem.New(problem.Denied, "target", "namespace %q may not use backup target %q", namespace, name).
 			WithRemedy("use another target, or ask an operator to add the namespace to this one")
 	}

@@ -165,6 +165,20 @@ func (m *Manager) AdoptBackups(ctx context.Context, namespace, target, owner str
 	return all, nil
 }
 
+// DeleteScratchBackups has a node delete the backups that cluster checks have made at a target.
+func (m *Manager) DeleteScratchBackups(ctx context.Context, nodeID, namespace, target string) error {
+	view := m.cfg.Store.View()
+	if !view.Namespace(namespace).GetScratch() {
+		return problem.New(problem.Invalid, "namespace", "namespace %q does not belong to a cluster check", namespace)
+	}
+	access, err := m.BackupAccess(view, namespace, target)
+	if err != nil || !hasRepository(targetStatus(view, target), namespace) {
+		return err
+	}
+	_, err = m.sendToTarget(ctx, nodeID, targetOrder(berthv1.VolumeOrder_delete_backups, access, namespace))
+	return err
+}
+
 func ofOwner(owner string) string {
 	if owner == "" {
 		return ""
