@@ -169,13 +169,17 @@ func (c *securedCluster) addTenants() {
 			tx.PutResource(&berthv1.Resource{Kind: "limits", Namespace: ns, Name: ns})
 			tx.PutVariable(&berthv1.Variable{Namespace: ns, Name: ns})
 			tx.SetServices(id, []*berthv1.ServiceInstance{{Namespace: ns, Service: ns, Job: ns, AllocId: id}})
+			mention := func(namespace string) *berthv1.Mention {
+				return &berthv1.Mention{Namespaces: []string{namespace}, Anonymous: "(hidden)"}
+			}
 			tx.PutEvaluation(&berthv1.Evaluation{Id: id, Namespace: ns, Job: ns, Groups: []*berthv1.GroupOutcome{{
 				Preemptions: []*berthv1.Preemption{{AllocId: ids[other], Namespace: other, Job: other}},
 				Explanation: &berthv1.Explanation{
-					Failed:   []*berthv1.FailedCheck{{Check: "held", Detail: "capacity is held for " + other + "/" + other + ", which is ahead in the queue"}},
-					Remedies: []string{"priority 51 or more would move " + other + ".web[0] and place 1"},
+					Failed:   []*berthv1.FailedCheck{{Check: "held", Detail: "capacity is held for " + other + "/" + other + ", which is ahead in the queue", DetailMention: mention(other)}},
+					Remedies: []string{"priority 51 or more would move " + other + ".web[0] and place 1"}, RemedyMention: mention(other),
 					Nearest: []*berthv1.NearMiss{{NodeId: "node-1", Shortfalls: []*berthv1.Shortfall{{
-						HeldBy: []string{"shop.web[0] holds 1 core (priority 50)", "rival.web[0] holds 1 core (priority 50)"},
+						HeldBy:         []string{"shop.web[0] holds 1 core (priority 50)", "rival.web[0] holds 1 core (priority 50)"},
+						HeldByMentions: []*berthv1.Mention{mention("shop"), mention("rival")},
 					}}}},
 				},
 			}}})

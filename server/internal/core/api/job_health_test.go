@@ -275,7 +275,8 @@ func BenchmarkJobHealth(b *testing.B) {
 }
 
 func TestHealthHidesOtherNamespaces(t *testing.T) {
-	s := &berthv1.JobSummary{Health: &berthv1.JobHealth{Reason: "cannot place 1 of g: capacity is held for rival/secret"}}
+	mention := &berthv1.Mention{Namespaces: []string{"rival"}, Anonymous: "cannot place 1 of g: capacity is held for (hidden)"}
+	s := &berthv1.JobSummary{Health: &berthv1.JobHealth{Reason: "cannot place 1 of g: capacity is held for rival/secret", ReasonMention: mention}}
 	if got := redacted(&call{}, s).GetHealth().GetReason(); got != "cannot place 1 of g: capacity is held for (hidden)" {
 		t.Errorf("got %q", got)
 	}

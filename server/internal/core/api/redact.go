@@ -85,7 +85,6 @@ func redacted[T proto.Message](c *call, m T) T {
 // so new fields are covered by default.
 func (c *call) redact(m protoreflect.Message) {
 	c.redactText(m.Interface())
-	c.redactLegacy(m.Interface())
 	for field, value := range m.Range {
 		switch {
 		case field.Message() == nil || field.IsMap():

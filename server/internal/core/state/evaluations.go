@@ -45,6 +45,11 @@ func (t *tables) EvaluationsByJob(namespace, job string) iter.Seq[*berthv1.Evalu
 
 // PutEvaluation stores an evaluation. Its job and create revision never change.
 func (tx *Tx) PutEvaluation(eval *berthv1.Evaluation) {
+	if tx.FeatureLevel() < mentionsLevel {
+		for _, g := range eval.GetGroups() {
+			anonymizeOldExplanation(g.GetExplanation())
+		}
+	}
 	before, replaced := evalsByID.in(tx.tables).set(eval)
 	evalsByJob.in(tx.tables).Set(eval)
 	tx.recordChange(change{
