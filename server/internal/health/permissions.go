@@ -6,6 +6,6 @@ import (
 )
 
 var permissions = permit.Rules{
-	"HealthService/ListProblems":     permit.Authenticated(), // the handler selects those that the caller may see
+	"HealthService/ListProblems":     permit.Authenticated().Computing(), // the handler selects those that the caller may see
 	"HealthService/TestNotification": permit.InNamespace(acl.Submit),
 }

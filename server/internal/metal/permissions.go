@@ -16,8 +16,8 @@ var permissions = permit.Rules{
 	"MachineService/DeleteMachine":     permit.InCluster(acl.Admin),
 	"MachineService/OperateMachine":    permit.InCluster(acl.NodeWrite),
 	"MachineService/PowerMachine":      permit.InCluster(acl.NodeWrite),
-	"MachineService/AttachMachine":     permit.InCluster(acl.Admin),
-	"MachineService/SetFencingPolicy":  permit.InCluster(acl.ClusterWrite),
+	"MachineService/AttachMachine":     permit.InCluster(acl.Admin).Local(),
+	"MachineService/SetFencingPolicy":  permit.InCluster(acl.ClusterWrite).Idempotent(),
 
 	"ConductorService/SyncMachines":      permit.PeerOnly(identity.Node),
 	"ConductorService/ReportMachine":     permit.PeerOnly(identity.Node),

@@ -8,5 +8,5 @@ import (
 var permissions = permit.Rules{
 	"NetworkService/ListAttachments": permit.Listing(acl.Read),
 	"NetworkService/TraceConnection": permit.InNamespace(acl.Read),
-	"NetworkService/CapturePackets":  permit.InsideAlloc(acl.Exec, acl.Sensitive),
+	"NetworkService/CapturePackets":  permit.InsideAlloc(acl.Exec, acl.Sensitive).Local(),
 }

@@ -15,5 +15,5 @@ var permissions = permit.Rules{
 	"PackService/ListPacks":     permit.Listing(acl.Read),
 	"PackService/GetPack":       permit.InNamespace(acl.Read),
 	"PackService/ChangePack":    permit.InNamespace(acl.Submit),
-	"PackService/RunPackAction": permit.InNamespace(acl.Read).Audited(),
+	"PackService/RunPackAction": permit.InNamespace(acl.Read).Audited().Local(),
 }

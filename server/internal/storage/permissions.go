@@ -25,9 +25,9 @@ var permissions = permit.Rules{
 	"VolumeService/SnapshotVolume":       permit.InNamespace(acl.Storage),
 	"VolumeService/DeleteVolumeSnapshot": permit.InNamespace(acl.Storage),
 	"VolumeService/RevertVolume":         permit.InNamespace(acl.Storage),
-	"VolumeService/BackupVolume":         permit.InNamespace(acl.Storage),
+	"VolumeService/BackupVolume":         permit.InNamespace(acl.Storage).Transfer(),
 	"VolumeService/ListVolumeBackups":    permit.InNamespace(acl.Read),
-	"VolumeService/VerifyVolumeBackup":   permit.InNamespace(acl.Storage),
+	"VolumeService/VerifyVolumeBackup":   permit.InNamespace(acl.Storage).Transfer(),
 
 	"RecycleService/ListRetainedDisks":   permit.Listing(acl.Read),
 	"RecycleService/RestoreRetainedDisk": onRetainedDisk(),

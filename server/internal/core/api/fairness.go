@@ -25,22 +25,6 @@ const (
 	costPerWrite    = time.Millisecond
 )
 
-// computing lists the methods whose duration is CPU time. rpc.Read measures the queries.
-var computing = map[string]bool{
-	"HealthService/ListProblems":    true,
-	"JobService/ParseJob":           true,
-	"JobService/ValidateJob":        true,
-	"JobService/PlanJob":            true,
-	"ResourceService/PlanResources": true,
-}
-
-// paced lists the streams whose messages count against the share. Transfers of disks, images and
-// files do not, nor do terminals and tunnels.
-var paced = map[string]bool{
-	"AllocService/Logs":          true,
-	"StatusService/StreamEvents": true,
-}
-
 func newFairLimiter(cores float64) *fair.Limiter {
 	return fair.New(cores, func(tenant, cause string) error {
 		return problem.New(problem.Exhausted, gateway.RateLimitField, "%s %s", tenant, cause).WithRemedy("retry in a second")
@@ -87,7 +71,7 @@ func (a *API) routeFairly(ctx context.Context, c *call, m *method, req proto.Mes
 		return a.routeUnary(ctx, m, req, handler)
 	}
 	resp, err := a.routeUnary(fair.NewContext(ctx, turn), m, req, func(ctx context.Context, req any) (any, error) {
-		if computing[m.short] {
+		if c.rule.IsComputing {
 			return fair.Compute(ctx, func() (any, error) { return handler(ctx, req) })
 		}
 		if c.rule.Audit {

@@ -19,16 +19,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
-func TestFairnessListsNameMethods(t *testing.T) {
-	for _, list := range []map[string]bool{computing, paced} {
-		for name := range list {
-			if methods()["/berth.v1."+name] == nil {
-				t.Errorf("%s is not a method", name)
-			}
-		}
-	}
-}
-
 func TestFloodIsRefusedForItsTenantOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSecuredCluster(t)

@@ -54,14 +54,14 @@ func isNotLeader(err error) bool {
 // next leader during an election.
 func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, handler grpc.UnaryHandler) (any, error) {
 	a.setContactHeaders(ctx)
-	if m.local || isStale(req) {
+	if a.permissions[m.short].IsLocal || isStale(req) {
 		return handler(ctx, req)
 	}
 	var resp any
 	began := time.Now()
 	retryable := func(err error) bool {
 		req, began = shortenWait(req, time.Since(began)), time.Now()
-		return isNotLeader(err) || m.repeatable(req) && problem.Is(err, problem.Unavailable)
+		return isNotLeader(err) || a.repeatable(m, req) && problem.Is(err, problem.Unavailable)
 	}
 	err := a.onLeader(ctx, retryable,
 		func() (err error) {
@@ -105,7 +105,7 @@ func shortenWait(req proto.Message, elapsed time.Duration) proto.Message {
 
 // routeStream is like routeUnary for streams, which are not retried once they have started.
 func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.StreamHandler) error {
-	if m.local {
+	if a.permissions[m.short].IsLocal {
 		return handler(srv, ss)
 	}
 	if !m.desc.IsStreamingClient() {

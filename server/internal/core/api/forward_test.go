@@ -34,9 +34,9 @@ func (m *member) dialed(t testing.TB) *grpc.ClientConn {
 // accident.
 func TestMethodRouting(t *testing.T) {
 	var asked []string
-	for _, m := range methods() {
-		if m.local {
-			asked = append(asked, m.short)
+	for name, rule := range newCluster(t, 1).members[0].api.permissions {
+		if rule.IsLocal {
+			asked = append(asked, name)
 		}
 	}
 	slices.Sort(asked)

@@ -21,21 +21,8 @@ import (
 // for a leader.
 const defaultTimeout = time.Minute
 
-// transferTimeout replaces defaultTimeout for the transfers, which read or write whole backups or volumes.
+// transferTimeout replaces defaultTimeout for the methods whose rule is a Transfer.
 const transferTimeout = 24 * time.Hour
-
-var transfers = map[string]bool{
-	"OperatorService/BackUpCluster":    true,
-	"BackupService/VerifyBackupTarget": true,
-	"VolumeService/BackupVolume":       true,
-	"VolumeService/VerifyVolumeBackup": true,
-
-	"ReplicationService/SyncReplication":       true,
-	"ReplicationService/SwitchoverReplication": true,
-	"ReplicationService/FailoverReplication":   true,
-	"ReplicationService/DiscardReplication":    true,
-	"ReplicationService/RehearseReplication":   true,
-}
 
 // errPanicked is the result that the audit log records for a call that panicked.
 var errPanicked = problem.New(problem.Internal, "", "the call panicked")
@@ -75,7 +62,7 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		limit := defaultTimeout + a.leaderWait
-		if transfers[m.short] {
+		if c.rule.IsTransfer {
 			limit = transferTimeout
 		}
 		if q, ok := req.(rpc.Blocking); ok && q.GetIndex() > 0 {
@@ -105,7 +92,7 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 		c.auditStart()
 		return handler(srv, contextStream{ss, ctx})
 	}
-	if c.turn != nil && paced[m.short] {
+	if c.turn != nil && c.rule.IsPaced {
 		ss = pacedStream{ss, a, c.turn}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -11,7 +11,7 @@ var securityRules = permit.Rules{
 	"NamespaceService/ListNamespaces":    permit.Authenticated(),
 	"NamespaceService/GetNamespace":      onNamespace(acl.Read),
 	"NamespaceService/GetNamespaceUsage": onNamespace(acl.Read),
-	"NamespaceService/SetNamespace":      permit.InCluster(acl.ClusterWrite),
+	"NamespaceService/SetNamespace":      permit.InCluster(acl.ClusterWrite).Idempotent(),
 	"NamespaceService/DeleteNamespace":   permit.InCluster(acl.ClusterWrite),
 
 	// The handlers also require the capabilities of the role that they grant.
@@ -57,6 +57,6 @@ var securityRules = permit.Rules{
 
 	"KeyringService/GetKeyring":       permit.InCluster(acl.ClusterRead),
 	"KeyringService/RotateKeyring":    permit.InCluster(acl.Admin),
-	"KeyringService/ExportServerKeys": permit.InCluster(acl.Admin).Strict(),
+	"KeyringService/ExportServerKeys": permit.InCluster(acl.Admin).Strict().Local(),
 	"KeyringService/SetKeyService":    permit.InCluster(acl.Admin).Strict(),
 }

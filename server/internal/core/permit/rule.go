@@ -1,4 +1,4 @@
-// Package permit describes who may call an RPC. The core and each feature declare a Rule for each
+// Package permit describes who may call an RPC, and how a server handles the call. The core and each feature declare a Rule for each
 // of their RPCs, and the API's interceptors enforce them. An RPC without a rule is denied.
 package permit
 
@@ -43,6 +43,7 @@ type Rule struct {
 	Logins, OnlyLogins bool
 	// Enrolling admits a user who has yet to register a required second factor.
 	Enrolling bool
+	Handling
 }
 
 // Check authorizes a request's objects, on the server that executes it.

@@ -11,17 +11,17 @@ import (
 )
 
 var permissions = permit.Rules{
-	"BackupService/ExportAlloc":          permit.OnAlloc(acl.Storage),
+	"BackupService/ExportAlloc":          permit.OnAlloc(acl.Storage).Local(),
 	"BackupService/BackupAlloc":          permit.OnAlloc(acl.Storage).Or(acl.Backup),
-	"BackupService/ListBackups":          permit.OnBackup(acl.Storage).Or(acl.Backup),
-	"BackupService/VerifyBackup":         permit.OnBackup(acl.Storage).Or(acl.Backup),
+	"BackupService/ListBackups":          permit.OnBackup(acl.Storage).Or(acl.Backup).Local(),
+	"BackupService/VerifyBackup":         permit.OnBackup(acl.Storage).Or(acl.Backup).Local(),
 	"BackupService/StageBackup":          permit.OnBackup(acl.Storage),
 	"BackupService/RestoreAlloc":         permit.OnBackup(acl.Storage),
 	"BackupService/CaptureImages":        permit.OnBackup(acl.Storage), // the handler authorizes the destination
 	"BackupService/RestoreBackupVolumes": permit.OnBackup(acl.Storage),
 	"BackupService/ListStoredBackups":    permit.Listing(acl.Read).Or(acl.Backup),
 	"BackupService/AdoptBackups":         onAllData(),
-	"BackupService/VerifyBackupTarget":   permit.Everywhere(acl.ClusterWrite).Or(acl.Backup),
+	"BackupService/VerifyBackupTarget":   permit.Everywhere(acl.ClusterWrite).Or(acl.Backup).Transfer(),
 }
 
 // onAllData is the rule of a method that hands over data whose namespace or cluster is gone.

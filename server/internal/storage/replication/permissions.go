@@ -6,9 +6,9 @@ import (
 )
 
 var permissions = permit.Rules{
-	"ReplicationService/SyncReplication":       permit.InNamespace(acl.Storage),
-	"ReplicationService/SwitchoverReplication": permit.InNamespace(acl.Submit | acl.Storage),
-	"ReplicationService/FailoverReplication":   permit.InNamespace(acl.Submit | acl.Storage),
-	"ReplicationService/DiscardReplication":    permit.InNamespace(acl.Submit | acl.Storage),
-	"ReplicationService/RehearseReplication":   permit.InNamespace(acl.Submit | acl.Storage),
+	"ReplicationService/SyncReplication":       permit.InNamespace(acl.Storage).Transfer(),
+	"ReplicationService/SwitchoverReplication": permit.InNamespace(acl.Submit | acl.Storage).Transfer(),
+	"ReplicationService/FailoverReplication":   permit.InNamespace(acl.Submit | acl.Storage).Transfer(),
+	"ReplicationService/DiscardReplication":    permit.InNamespace(acl.Submit | acl.Storage).Transfer(),
+	"ReplicationService/RehearseReplication":   permit.InNamespace(acl.Submit | acl.Storage).Transfer(),
 }

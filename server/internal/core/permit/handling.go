@@ -1,0 +1,25 @@
+package permit
+
+// Handling describes where a method runs, and how it is retried, timed and charged. By default, the
+// leader executes a call unless its request is stale.
+type Handling struct {
+	IsLocal, IsIdempotent, IsTransfer, IsComputing, IsPaced bool
+}
+
+// Local makes the receiving server execute the method, because the method concerns that server, needs
+// no state, or is relayed to an agent.
+func (r Rule) Local() Rule { r.IsLocal = true; return r }
+
+// Idempotent marks a write that is safe to repeat when its outcome is unknown.
+func (r Rule) Idempotent() Rule { r.IsIdempotent = true; return r }
+
+// Transfer gives a longer default timeout to a method that reads or writes whole backups or volumes.
+func (r Rule) Transfer() Rule { r.IsTransfer = true; return r }
+
+// Computing charges the call's duration to the tenant's share as CPU time. Queries do not need it,
+// because rpc.Read measures them.
+func (r Rule) Computing() Rule { r.IsComputing = true; return r }
+
+// Paced charges a stream's messages to the tenant's share. It is not for transfers of disks, images and
+// files, nor for terminals and tunnels.
+func (r Rule) Paced() Rule { r.IsPaced = true; return r }
