@@ -18,7 +18,8 @@ func (a *app) upgradeCheck() *cobra.Command {
 	var backupAge, lifetime time.Duration
 	var strict bool
 	cmd := a.Leaf("check", "Check whether the cluster is ready for an upgrade",
-		"Reports version skew, quorum, the state of nodes, disk space, certificate expiry, backup age and workloads that a drain cannot move. It changes nothing.\n\n"+
+		"Reports version skew, quorum, the state of nodes, disk space, certificate expiry, backup age, workloads that a drain cannot move, "+
+			"and workloads that still run under an unsafe default of an earlier release. It changes nothing.\n\n"+
 			"Exit codes: 0 if no check has failed, otherwise 1.",
 		func(ctx context.Context, _ []string) error {
 			if backupAge <= 0 || lifetime <= 0 {
@@ -67,7 +68,11 @@ func (a *app) printUpgradeReport(report *berthv1.UpgradeReport) {
 		counts[f.GetResult()]++
 		a.Printf("%s%*s %-13s %s\n", a.Paint(styles[f.GetResult()], f.GetResult()), max(0, 8-len(f.GetResult())), "", f.GetCheck(), ui.OneLine(f.GetMessage()))
 		if f.GetRemedy() != "" {
-			a.Printf("%22s %s\n", "", a.Paint(ui.Faint, cli.Capitalize(ui.OneLine(f.GetRemedy()))+"."))
+			remedy := ui.OneLine(f.GetRemedy())
+			if f.GetCheck() != "defaults" { // those are commands to copy
+				remedy = cli.Capitalize(remedy) + "."
+			}
+			a.Printf("%22s %s\n", "", a.Paint(ui.Faint, remedy))
 		}
 	}
 	switch {

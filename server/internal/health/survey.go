@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/internal/lib/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -71,11 +72,28 @@ func (s *service) finders() (all []func(context.Context, *feature.Report)) {
 		if covered = append(covered, source.Kinds...); source.Find != nil {
 			all = append(all, source.Find)
 		}
+		for _, find := range source.OldDefaults {
+			all = append(all, func(_ context.Context, r *feature.Report) { find(r) })
+		}
 	}
 	for _, kind := range resource.Kinds() {
 		if !slices.Contains(covered, kind.About().Name) {
 			all = append(all, func(_ context.Context, r *feature.Report) { r.Unready(kind.About(), nil) })
 		}
+	}
+	return all
+}
+
+// OldDefaults returns the problems of the objects that still run under an unsafe default of an earlier release.
+func OldDefaults(features []feature.Feature, view *state.View, now time.Time) (all []*berthv1.HealthProblem) {
+	r := &feature.Report{View: view, Now: now}
+	for _, f := range features {
+		for _, find := range f.Health.OldDefaults {
+			find(r)
+		}
+	}
+	for _, f := range findingsOf(r.Problems) {
+		all = append(all, f.HealthProblem)
 	}
 	return all
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
+	"github.com/berthd/berth/server/internal/health"
 	"github.com/berthd/berth/server/internal/image"
 	"github.com/berthd/berth/server/internal/traffic/certificates"
 )
@@ -34,16 +35,17 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 	if err != nil {
 		return nil, err
 	}
-	health, _ := statusService{a: s.a}.GetHealth(ctx, nil)
+	cluster, _ := statusService{a: s.a}.GetHealth(ctx, nil)
 	view := s.a.store.View()
 	in := upgradecheck.Input{
-		Now: time.Now(), Leader: health.GetLeader(), HasLeader: health.GetHealthy(), FeatureLevel: s.a.store.FeatureLevel(),
+		Now: time.Now(), Leader: cluster.GetLeader(), HasLeader: cluster.GetHealthy(), FeatureLevel: s.a.store.FeatureLevel(),
 		Peers: raft.GetPeers(), Absent: raft.GetAbsent(),
 		MaxBackupAge:           cmp.Or(q.GetMaxBackupAge().AsDuration(), defaultMaxBackupAge),
 		MinCertificateLifetime: cmp.Or(q.GetMinCertificateLifetime().AsDuration(), defaultMinCertificateLifetime),
 		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),
 		LostImages: s.a.features.Image.Keeper.LostImages(ctx, view), SharedClones: image.SharedClones(view),
 	}
+	in.OldDefaults = health.OldDefaults(s.a.features.All, view, in.Now)
 	if r, status := storagekind.ClusterBackupOf(view); r != nil {
 		in.ClusterBackup, in.ClusterBackupFault = status.GetLastBackup(), r.GetStatus().GetReason()
 	}

@@ -31,6 +31,10 @@ type HealthSource struct {
 	Kinds []string
 	// Find runs every few seconds while a notification exists, and concurrently. It may be nil.
 	Find func(context.Context, *Report)
+	// OldDefaults each add a warning for every object that still runs under an unsafe default of an earlier
+	// release, with the correcting command as its next step. The upgrade check lists them too. They read only
+	// the report's view, and most go through Report.LiveGroups.
+	OldDefaults []func(*Report)
 }
 
 // Problem is something that needs attention. A problem with a namespace is shown to that namespace's
@@ -65,6 +69,8 @@ type Report struct {
 	Problems []Problem
 	// Incomplete is set if a source could not look, so that the absence of a problem proves nothing.
 	Incomplete bool
+
+	live []LiveGroup
 }
 
 // Add adds a problem.

@@ -229,3 +229,11 @@ func (c *checker) workloads() string {
 	}
 	return "each node can be drained"
 }
+
+func (c *checker) defaults() string {
+	c.limit = maxOldDefaults
+	for _, p := range c.OldDefaults {
+		c.add(warning, p.GetNextStep(), "%s", p.GetSummary())
+	}
+	return "nothing runs under an unsafe default of an earlier release"
+}

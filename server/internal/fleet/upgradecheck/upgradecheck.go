@@ -30,6 +30,8 @@ const (
 	// maxFindings limits the findings of one check, and maxNames the names in one finding.
 	maxFindings = 20
 	maxNames    = 5
+	// maxOldDefaults replaces maxFindings for the check whose findings are an operator's list of corrections.
+	maxOldDefaults = 1000
 )
 
 // Input describes a cluster.
@@ -56,6 +58,8 @@ type Input struct {
 	LostImages []string
 	// SharedClones names the shared images that hold the disks of cloned VMs.
 	SharedClones []string
+	// OldDefaults are the problems of the objects that still run under an unsafe default of an earlier release.
+	OldDefaults []*berthv1.HealthProblem
 }
 
 // Server is a server with its diagnostics, or the reason why there are none.
@@ -90,14 +94,15 @@ func Check(in Input) *berthv1.UpgradeReport {
 	}{
 		{"versions", (*checker).versions}, {"quorum", (*checker).quorum}, {"nodes", (*checker).nodes}, {"disk", (*checker).disk},
 		{"certificates", (*checker).certificates}, {"backups", (*checker).backups}, {"images", (*checker).images}, {"workloads", (*checker).workloads},
+		{"defaults", (*checker).defaults},
 	} {
-		c := &checker{Input: in, check: check.name}
+		c := &checker{Input: in, check: check.name, limit: maxFindings}
 		if otherwise := check.run(c); len(c.findings) == 0 {
 			c.add(ok, "", "%s", otherwise)
 		}
 		slices.SortStableFunc(c.findings, func(a, b *berthv1.UpgradeFinding) int { return cmp.Compare(a.GetResult(), b.GetResult()) }) // failures first
-		if more := len(c.findings) - maxFindings; more > 0 {
-			c.findings = c.findings[:maxFindings]
+		if more := len(c.findings) - c.limit; more > 0 {
+			c.findings = c.findings[:c.limit]
 			c.add(warning, "", "%d more findings are not listed", more)
 		}
 		report.Ready = report.GetReady() && c.findings[0].GetResult() != failed
@@ -109,6 +114,7 @@ func Check(in Input) *berthv1.UpgradeReport {
 type checker struct {
 	Input
 	check    string
+	limit    int
 	findings []*berthv1.UpgradeFinding
 }
 

@@ -76,6 +76,7 @@ func TestCheck(t *testing.T) {
 		{"warning backups the last snapshot was saved 60 min ago", 3, func(in *Input) { in.MaxBackupAge = time.Minute }},
 		{"warning backups no reachable server", 3, func(in *Input) { in.Servers[2].Diagnostics.SnapshotTime = nil }},
 		{"warning backups the backup of volume a has been due for 3 days", 3, func(in *Input) { in.Backups[0].Time = now.AddDate(0, 0, -3) }},
+		{"warning defaults job shop/web runs as root", 3, func(in *Input) { in.OldDefaults = []*berthv1.HealthProblem{{Summary: "job shop/web runs as root"}} }},
 		{"warning workloads db on n1, n2: stuck", 3, func(in *Input) { in.Immovable = []Immovable{{"db", "n2", "stuck"}, {"db", "n1", "stuck"}} }},
 	} {
 		in := healthy(test.servers)
