@@ -52,8 +52,6 @@ func (c *checker) userNamespace(g *berthv1.Group, path string) {
 		c.add(at, "remove user_namespace", "user_namespace applies to containers, and the group has none")
 	case slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasNetworkStack):
 		c.add(at, "move the VM to another group", "a group with a VM cannot have a user namespace")
-	case g.NetworkMode() == berthv1.NetworkHost:
-		c.add(at, `use the network mode "bridge", or attach a network`, "a group in a user namespace cannot use the host's network")
 	}
 	keys := elementKeysOf(g, "tasks")
 	for i, t := range g.GetTasks() {

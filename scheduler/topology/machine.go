@@ -99,6 +99,8 @@ type Device struct {
 	MemoryMiB  uint64
 	Healthy    bool
 	Attributes map[string]string
+	// GPUMilli is the fraction of a GPU that quotas count for a MIG instance.
+	GPUMilli uint32
 	// Shareable is set if the device may be granted in thousandths.
 	Shareable bool
 	// Links lists the links to other devices of the node.

@@ -54,6 +54,9 @@ type Info struct {
 	Controllers []string
 	// Persistent is set if deleting a resource deletes data, or a setting of the whole cluster.
 	Persistent bool
+	// Inherit returns a spec with the stored fields that it omits, for a kind in which an omitted field would
+	// widen someone's rights. It applies to writers that have not seen the stored spec. It may be nil.
+	Inherit func(next, stored proto.Message) proto.Message
 	// UsedBy returns the names of the resources that a job refers to. It may be nil.
 	UsedBy func(*berthv1.Job) []string
 	// HeldBy returns the resources that use one of this kind without naming it in their specs. It may

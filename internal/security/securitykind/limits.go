@@ -19,7 +19,7 @@ import (
 var Limits = &resource.Kind[*berthv1.Limits]{
 	Info: resource.Info{
 		Name: "limits", Description: "Limits on the jobs and objects of the namespace with the same name.",
-		Scope: resource.PerNamespace, Since: 3, Read: "read", Write: "cluster-write", Order: resource.First,
+		Scope: resource.PerNamespace, Since: 3, Read: "read", Write: "cluster-write", Order: resource.First, Inherit: inheritLimits,
 	},
 	Example: &berthv1.Limits{
 		MaxPriority: new(uint32(60)), NodePools: []string{"default"}, HostNetwork: new(false), StaticPorts: []string{"8000-8999"},
@@ -32,7 +32,7 @@ var Limits = &resource.Kind[*berthv1.Limits]{
 var DefaultLimits = &resource.Kind[*berthv1.Limits]{
 	Info: resource.Info{
 		Name: "default_limits", Description: "Limits for callers without the capability cluster-write, where a namespace's own limits leave a field unset.",
-		Scope: resource.Cluster, FixedName: "default", Since: 3, Read: "cluster-read", Write: "cluster-write", Order: resource.First,
+		Scope: resource.Cluster, FixedName: "default", Since: 3, Read: "cluster-read", Write: "cluster-write", Order: resource.First, Inherit: inheritLimits,
 		Persistent: true, // every tenant would become unlimited
 	},
 	Example: &berthv1.Limits{
@@ -64,17 +64,30 @@ var limitsColumns = []resource.Column[*berthv1.Limits]{
 // TenantLimits returns a namespace's limits completed with the defaults, or nil if neither exists.
 // get returns a stored resource, or nil.
 func TenantLimits(get func(*berthv1.ResourceRef) *berthv1.Resource, namespace string) *berthv1.Limits {
-	own, limits := Limits.Spec(get(Limits.Ref("", namespace))), DefaultLimits.Spec(get(DefaultLimits.Ref("", DefaultLimits.FixedName)))
-	if limits == nil || own == nil {
-		return cmp.Or(own, limits)
+	return CompleteLimits(Limits.Spec(get(Limits.Ref("", namespace))), DefaultLimits.Spec(get(DefaultLimits.Ref("", DefaultLimits.FixedName))))
+}
+
+// CompleteLimits returns limits with the fields of own, and those of base that own omits. Either may be nil. The
+// count for "*" also lowers those of the kinds that only base lists, but never raises them.
+func CompleteLimits(own, base *berthv1.Limits) *berthv1.Limits {
+	if own == nil || base == nil {
+		return proto.CloneOf(cmp.Or(own, base))
 	}
+	limits := proto.CloneOf(base)
 	for field := range own.ProtoReflect().Range {
-		if field.IsList() || field.IsMap() && own.GetMaxCount()["*"] != "" { // Merge would add to the defaults
+		if field.IsList() { // Merge would append
 			limits.ProtoReflect().Clear(field)
 		}
 	}
+	if rest := MaxCount(own, "*"); rest != nil {
+		maps.DeleteFunc(limits.GetMaxCount(), func(kind, _ string) bool { return *cmp.Or(MaxCount(base, kind), rest) >= *rest })
+	}
 	proto.Merge(limits, own)
 	return limits
+}
+
+func inheritLimits(next, stored proto.Message) proto.Message {
+	return CompleteLimits(next.(*berthv1.Limits), stored.(*berthv1.Limits))
 }
 
 // LimitsFor returns the limits that apply in a namespace to a tenant or to an operator, or nil.

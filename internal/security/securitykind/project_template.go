@@ -20,7 +20,7 @@ const ProjectPartName = "default"
 // BuiltinProjectTemplate has the blocks that a template omits. Callers must not modify it.
 var BuiltinProjectTemplate = &berthv1.ProjectTemplate{
 	Quota: &berthv1.QuotaManifest{
-		CpuMilli: 16_000, MemoryMib: 64 << 10, DiskMib: 200 << 10, StorageMib: 500 << 10, Allocs: 200, Devices: map[string]string{"gpu": "1"},
+		CpuMilli: 16_000, MemoryMib: 64 << 10, DiskMib: 200 << 10, StorageMib: 500 << 10, Allocs: 200, Devices: map[string]string{"gpu": "1", "vf": "4"},
 	},
 	Network:       &berthv1.TenantNetwork{Subnets: []string{"10.64.0.0/22"}},
 	SecurityGroup: &berthv1.SecurityGroup{Ingress: []*berthv1.SecurityRule{{From: []string{"network:" + ProjectPartName}}}},

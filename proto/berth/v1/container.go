@@ -52,6 +52,9 @@ func (g *Group) ImpliedConstraints() []*Constraint {
 		return nil
 	}
 	out := []*Constraint{containerConstraint("user_namespace")}
+	if g.NetworkMode() == NetworkHost {
+		out = append(out, containerConstraint("user_namespace_on_host_network"))
+	}
 	for _, t := range g.GetTasks() {
 		if runtime := text(t.GetConfig(), "runtime"); t.IsContainer() && runtime != "" && !strings.Contains(runtime, "${") {
 			out = append(out, containerConstraint("user_namespace."+runtime))
