@@ -70,7 +70,9 @@ type Agent struct {
 	reloadable atomic.Pointer[reloadable]
 	// nodeMu serializes updates of node.
 	nodeMu sync.Mutex
-	clock  clockMonitor
+	// hardware is the latest inventory, without reservations; guarded by nodeMu.
+	hardware *berthv1.Hardware
+	clock    clockMonitor
 	// retained is the content of the recycle bin; guarded by nodeMu.
 	retained []*berthv1.RetainedDisk
 	// storages are probed whenever the node is fingerprinted.

@@ -133,7 +133,9 @@ type Reserved struct {
 	CPUs string
 	// MemoryMiB and DiskMiB are subtracted from the node's capacity.
 	MemoryMiB, DiskMiB uint64
-	Ports              []uint32
+	// DefaultMemory replaces MemoryMiB by an amount that suits the host's size and its daemons.
+	DefaultMemory bool
+	Ports         []uint32
 }
 
 // DNS is the agent's responder for names in "berth.".

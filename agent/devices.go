@@ -39,7 +39,7 @@ type Devices struct {
 	// FatalXids lists additional NVIDIA Xid errors that mark a GPU as unhealthy.
 	FatalXids []int
 	// IMEXChannels maps namespaces to the NVIDIA IMEX channel of their GPU tasks. If it is empty,
-	// every GPU task gets channel 0, provided that the host has it.
+	// the servers assign the channels.
 	IMEXChannels map[string]int
 	// FakeProfile replaces the node's hardware with a simulated profile.
 	FakeProfile string
@@ -160,10 +160,10 @@ func (a *Agent) followHardware(ctx context.Context, d time.Duration) bool {
 		time.Sleep(settleDelay)
 		reading := a.inventory.Read(ctx)
 		a.devices.addTo(reading)
-		reserve(reading.Hardware, a.cfg.Reserved)
 		a.nodeMu.Lock()
 		n := proto.CloneOf(a.node.Load())
-		n.Hardware = reading.Hardware
+		a.hardware = reading.Hardware
+		n.Hardware = a.offeredHardware(n.GetHostPorts())
 		maps.Copy(n.Attributes, reading.Attributes)
 		a.addAgentState(n)
 		a.publish(n)

@@ -117,6 +117,7 @@ func (a *Agent) publishNetwork(addresses []string, ports []*berthv1.HostPort) bo
 	}
 	n := proto.CloneOf(old)
 	n.Address, n.HostAddresses, n.HostPorts = address, addresses, ports
+	n.Hardware = a.offeredHardware(ports)
 	a.publish(n)
 	return address != old.GetAddress()
 }

@@ -24,7 +24,6 @@ import (
 	"github.com/berthd/berth/internal/lib/startup"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/scheduler/topology"
 )
 
 const (
@@ -82,6 +81,8 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	if old := a.node.Load(); old != nil { // readNetwork maintains these
 		n.Address, n.HostAddresses, n.HostPorts = old.GetAddress(), old.GetHostAddresses(), old.GetHostPorts()
 	}
+	a.hardware = reading.Hardware
+	n.Hardware = a.offeredHardware(n.GetHostPorts())
 	a.addAgentState(n)
 	a.publish(n)
 	return responded
@@ -190,9 +191,6 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 	if n.Address == "" {
 		n.Address = a.defaultAddress(n.GetHardware().GetNics())
 	}
-	reserved := a.cfg.Reserved
-	reserved.MemoryMiB += a.ceph.ReservedMiB()
-	reserve(n.Hardware, reserved)
 	a.cfg.Repair.advertise(n)
 	for _, d := range infos {
 		prefix := "driver." + d.GetName()
@@ -236,33 +234,6 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	if a.cfg.Region != "" {
 		n.Attributes[inventory.AttrRegion] = a.cfg.Region
 	}
-}
-
-// reserve marks the resources in r as reserved for the host. CPUs are reserved in their cells, and
-// memory is spread over the cells in proportion to their size.
-func reserve(hw *berthv1.Hardware, r Reserved) {
-	reserved, _ := topology.ParseCPUSet(r.CPUs) // already validated
-	var total uint64
-	for _, c := range hw.GetCells() {
-		total += c.GetMemoryMib()
-	}
-	remaining := r.MemoryMiB
-	for i, c := range hw.GetCells() {
-		var cpus topology.CPUSet
-		for _, core := range c.GetCores() {
-			if set, err := topology.ParseCPUSet(core); err == nil {
-				cpus.AddAll(set)
-			}
-		}
-		c.ReservedCpus = cpus.Intersect(reserved).String()
-		part := remaining
-		if total > 0 && i < len(hw.GetCells())-1 {
-			part = min(remaining, r.MemoryMiB*c.GetMemoryMib()/total)
-		}
-		c.ReservedMemoryMib = min(c.GetMemoryMib(), c.GetReservedMemoryMib()+part)
-		remaining -= part
-	}
-	hw.DiskMib -= min(hw.DiskMib, r.DiskMiB)
 }
 
 // probe probes all drivers concurrently. all reports whether every driver responded.

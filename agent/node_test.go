@@ -64,6 +64,19 @@ func TestReserve(t *testing.T) {
 	}
 }
 
+func TestDefaultReservation(t *testing.T) {
+	for _, c := range []struct {
+		memory, hugepages, alone, withServer uint64
+	}{
+		{512 << 10, 0, 1024, 2048}, {8 << 10, 0, 1024, 2048}, {512, 0, 64, 128}, {16 << 10, 12 << 10, 512, 1024},
+	} {
+		hw := &berthv1.Hardware{Cells: []*berthv1.Cell{{MemoryMib: c.memory, ReservedMemoryMib: c.hugepages}}}
+		if alone, withServer := defaultReservation(hw, false), defaultReservation(hw, true); alone != c.alone || withServer != c.withServer {
+			t.Errorf("%+v: got %d and %d MiB", c, alone, withServer)
+		}
+	}
+}
+
 type brokenDriver struct{ *mock.Driver }
 
 func (brokenDriver) Probe(context.Context) (*berthv1.DriverInfo, error) {

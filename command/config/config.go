@@ -141,7 +141,7 @@ type DNS struct {
 // Reserved lists the resources that are not offered to jobs.
 type Reserved struct {
 	CPUs   string `cfg:"cpus" check:"cpus" doc:"Reserved CPUs in the kernel's list format, such as 0,64 or 0-1."`
-	Memory Size   `cfg:"memory" doc:"Reserved memory, such as 2GiB."`
+	Memory Size   `cfg:"memory" doc:"Reserved memory, such as 4GiB. Default: 1GiB, or 2GiB with a server on the host; on a host with less than 8GiB, an eighth or a quarter of its memory."`
 	Disk   Size   `cfg:"disk" doc:"Reserved disk space in data_dir, such as 10GiB."`
 	Ports  []int  `cfg:"ports" check:"between 1 and 65535" doc:"Ports that are never assigned to jobs."`
 }

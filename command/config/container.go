@@ -24,3 +24,11 @@ type Container struct {
 	ImageMaxAge       time.Duration     `cfg:"image_max_age" doc:"How long an unused image is kept. Default 72h."`
 	ImageGCThreshold  int               `cfg:"image_gc_threshold" check:"between 1 and 100" doc:"Disk usage, in percent, above which unused images are deleted early. Default 85."`
 }
+
+// CertificateDirs returns CertsDirs, or its default. The directories can hold client keys.
+func (c Container) CertificateDirs() []string {
+	if len(c.CertsDirs) == 0 {
+		return []string{"/etc/containerd/certs.d", "/etc/docker/certs.d"}
+	}
+	return c.CertsDirs
+}

@@ -117,16 +117,22 @@ func (d *daemon) reserved() agent.Reserved {
 	for _, p := range r.Ports {
 		ports = append(ports, uint32(p))
 	}
-	return agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports}
+	return agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports,
+		DefaultMemory: r.Memory == 0 && d.opts.FakeHardware == ""}
 }
 
 // builtin holds the constructors of the built-in drivers.
 var builtin = map[string]func(*daemon) (drivers.Driver, error){
 	"mock": func(*daemon) (drivers.Driver, error) { return mock.New(mock.NewHost()), nil },
-	"exec": func(d *daemon) (drivers.Driver, error) { return exec.New(exec.Config{Log: d.log}), nil },
+	"exec": newExec,
 	"qemu": newQemu,
 
 	"container": newContainer,
+}
+
+func newExec(d *daemon) (drivers.Driver, error) {
+	cfg := d.cfg // a reload changes none of its paths
+	return exec.New(exec.Config{Log: d.log, Private: func() []string { return cfg.PrivatePaths(d.opts.ConfigNames) }}), nil
 }
 
 func newQemu(d *daemon) (drivers.Driver, error) {

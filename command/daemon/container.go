@@ -23,7 +23,7 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 
 		Policy: container.Policy{Privileged: c.AllowPrivileged, Capabilities: c.AllowCapabilities, HostPaths: c.HostPaths, Devices: c.AllowDevices, LXCFS: c.LXCFSDir},
 		Images: container.Images{
-			Snapshotter: c.Snapshotter, LazySnapshotter: c.LazySnapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertsDirs,
+			Snapshotter: c.Snapshotter, LazySnapshotter: c.LazySnapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertificateDirs(),
 			Mirrors: c.Mirrors, PlainHTTP: c.PlainHTTP, StallTimeout: c.PullStallTimeout,
 			MaxAge: c.ImageMaxAge, MaxDiskPercent: c.ImageGCThreshold, Egress: egressPolicy(d.cfg), Cluster: clusterImages{d},
 		},
@@ -33,9 +33,6 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 	}
 	if dir := checkfiles.Dir(); dir != "" {
 		cfg.Images.ArchiveDirs = append(slices.Clip(cfg.Images.ArchiveDirs), dir)
-	}
-	if len(c.CertsDirs) == 0 {
-		cfg.Images.CertsDirs = []string{"/etc/containerd/certs.d", "/etc/docker/certs.d"}
 	}
 	if c.Private && c.Socket != "" {
 		return nil, problem.New(problem.Invalid, "agent.container", "socket and private are mutually exclusive")

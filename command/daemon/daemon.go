@@ -28,6 +28,8 @@ import (
 type Options struct {
 	// Load returns the configuration. It is called at startup and on every SIGHUP.
 	Load func() (*config.Config, error)
+	// ConfigNames are the files and directories that Load reads.
+	ConfigNames []string
 	// Dev selects development defaults and stops all workloads on exit.
 	Dev bool
 	// FakeHardware names a simulated hardware profile, or is empty.

@@ -17,8 +17,8 @@ import (
 // runDaemon runs a server, an agent or both until ctx is cancelled.
 func runDaemon(ctx context.Context, a *cli.App, f *daemon.Flags) error {
 	err := daemon.Run(ctx, daemon.Options{
-		Load: func() (*config.Config, error) { return f.Load(a.Getenv) },
-		Dev:  f.Dev, FakeHardware: f.FakeHardware, FakeNodes: f.FakeNodes, Version: a.BuildVersion(),
+		Load: func() (*config.Config, error) { return f.Load(a.Getenv) }, ConfigNames: f.Config,
+		Dev: f.Dev, FakeHardware: f.FakeHardware, FakeNodes: f.FakeNodes, Version: a.BuildVersion(),
 		Out: a.Out, Err: a.Err, Getenv: a.Getenv, PrintError: a.PrintError,
 	})
 	if cloned := (*daemon.ClonedError)(nil); errors.As(err, &cloned) {

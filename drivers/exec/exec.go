@@ -48,6 +48,9 @@ const (
 type Config struct {
 	// CgroupParent is the parent cgroup of the tasks. If empty, package cgroup chooses it.
 	CgroupParent string
+	// Private returns the paths of the agent's configuration, data and keys, which tasks must not see among
+	// the host's files. It is called for each start, and may be nil.
+	Private func() []string
 	// Log receives background errors; nil discards them.
 	Log *slog.Logger
 }
@@ -55,6 +58,7 @@ type Config struct {
 // Driver implements drivers.Driver and its optional capabilities.
 type Driver struct {
 	log     *slog.Logger
+	private func() []string
 	cgroups func() (*cgroup.Host, error)
 
 	mu    sync.Mutex
@@ -76,6 +80,7 @@ func New(cfg Config) *Driver {
 	}
 	return &Driver{
 		log:     cfg.Log,
+		private: cfg.Private,
 		cgroups: sync.OnceValues(func() (*cgroup.Host, error) { return cgroup.Probe(cfg.CgroupParent) }),
 		tasks:   map[string]*task{},
 	}

@@ -69,6 +69,9 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 	if err := resolveView(t, c, &s.View); err != nil {
 		return nil, err
 	}
+	if d.private != nil {
+		s.Hidden = hiddenPaths(d.private(), s.Entries)
+	}
 	if err := resolveUser(t.User, s.Rootfs, &s.Process); err != nil {
 		return nil, err
 	}

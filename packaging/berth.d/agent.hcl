@@ -13,8 +13,7 @@ agent {
   # storage = { fast = "/mnt/fast" }
 
   reserved {
-    memory = "1GiB"
-    disk   = "10GiB"
-    ports  = [22]
+    disk  = "10GiB"
+    ports = [22]
   }
 }

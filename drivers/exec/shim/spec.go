@@ -65,6 +65,8 @@ type View struct {
 	Rootfs   string
 	Entries  []string
 	ReadOnly bool
+	// Hidden are files and directories of the entries that the task must not see.
+	Hidden []string
 	// Binds are mounted in order; their sources are paths on the host without symlinks.
 	Binds         []Bind
 	ReadOnlyPaths []string
@@ -170,6 +172,7 @@ func (s *Spec) code(c *codec) {
 		c.bool(&b.Last)
 	})
 	c.strs(&s.ReadOnlyPaths)
+	c.strs(&s.Hidden)
 	list(c, &s.Devices, func(d *Device) { c.str(&d.Path); c.bool(&d.Block); c.uint64(&d.Number) })
 }
 
