@@ -70,6 +70,8 @@ type Driver struct {
 	// may still be running when Remove arrives.
 	locks locker.Locker
 	tasks sync.Map // task ID to *task, for the tasks that this instance started or recovered
+	// unmappable caches the results of refusesIDMapping by directory.
+	unmappable sync.Map
 }
 
 var _ interface {

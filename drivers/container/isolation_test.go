@@ -367,3 +367,35 @@ func TestOldGVisorIsNotOffered(t *testing.T) {
 		}
 	}
 }
+
+func TestUserNamespaceOnHostNetwork(t *testing.T) {
+	if err := checkUserNamespaces(); err != nil {
+		t.Skip("needs user namespaces: ", err)
+	}
+	n := newNode(t)
+	d := n.driver(t)
+	task := n.task(t, d, n.shell(idle))
+	t.Cleanup(func() { check(t, userns.Remove(task.AllocID)) })
+	var err error
+	task.UserNamespace, err = userns.Create(task.AllocID, "")
+	check(t, err)
+	start(t, d, task)
+	network, err := os.Readlink("/proc/self/ns/net")
+	check(t, err)
+	expect(t, d, task, map[string]string{
+		"readlink /proc/self/ns/net; cat /proc/self/uid_map":             fmt.Sprint(network, " 0 ", task.UserNamespace.HostID, " 65536"),
+		"ls -d /sys/class/net/lo; grep -c ' /sys sysfs ro' /proc/mounts": "/sys/class/net/lo 1",
+	})
+}
+
+func TestSnapshotsMustSupportIDMapping(t *testing.T) {
+	if err := checkUserNamespaces(); err != nil {
+		t.Skip("needs user namespaces: ", err)
+	}
+	d := &Driver{}
+	check(t, d.checkSnapshots(t.TempDir()))
+	check(t, d.checkSnapshots(""))
+	if err := d.checkSnapshots(mountTemp(t, "ramfs", 0)); err == nil {
+		t.Error("ramfs passed the check")
+	}
+}

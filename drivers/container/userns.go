@@ -3,6 +3,7 @@ package container
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/containerd/v2/pkg/kernelversion"
 	"github.com/moby/sys/userns"
+	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/drivers/container/internal/spec"
 	"github.com/berthd/berth/drivers/internal/stage"
@@ -31,6 +33,35 @@ func checkUserNamespaces() error {
 		return errors.New("bindfs is not installed (" + distro.Remedy(distro.Bindfs) + ")")
 	}
 	return nil
+}
+
+// checkSnapshots returns an error if the kernel is known to refuse ID-mapped mounts of the images in dir.
+func (d *Driver) checkSnapshots(dir string) error {
+	refused, known := d.unmappable.Load(dir)
+	if !known {
+		refused = refusesIDMapping(dir)
+		d.unmappable.Store(dir, refused)
+	}
+	if refused.(bool) {
+		return fmt.Errorf("the filesystem of %s does not support ID-mapped mounts (keep containerd's root directory on ext4, XFS or Btrfs)", dir)
+	}
+	return nil
+}
+
+// refusesIDMapping tries an ID-mapped mount of dir, and attaches it nowhere. Other failures prove nothing.
+func refusesIDMapping(dir string) bool {
+	users, err := mount.GetUsernsFD("0:65534:1", "0:65534:1")
+	if err != nil {
+		return false
+	}
+	defer users.Close()
+	tree, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(tree)
+	err = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(users.Fd())})
+	return errors.Is(err, unix.EINVAL)
 }
 
 // enterUserNamespace stages the root filesystem and the mounts, and puts the container in its group's user namespace.

@@ -103,11 +103,14 @@ func (a *attachment) intact(bootID string) bool {
 
 // attach records the attachment, then changes the host.
 func (a *attachment) attach(ctx context.Context) error {
-	if a.onHost() {
+	if a.onHost() && a.Users == nil {
 		return nil
 	}
 	if err := a.save(); err != nil {
 		return err
+	}
+	if a.onHost() {
+		return a.createNamespace() // only the user namespace
 	}
 	if ns := a.namespace(); ns != "" {
 		if err := a.createNamespace(); err != nil {

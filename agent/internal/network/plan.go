@@ -29,8 +29,8 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 		a.Network.Namespace, a.Network.Hostname = string(netns.Of(t.ID)), tenantnet.HostName(t.Assigned.GetGroup(), t.Assigned.GetIndex())
 	}
 	if t.Group.GetUserNamespace() {
-		if a.namespace() == "" { // servers refuse such a group
-			return nil, problem.New(problem.Invalid, "", "user_namespace needs a network namespace, which the group does not have")
+		if a.isVM() { // servers refuse such a group
+			return nil, problem.New(problem.Invalid, "", "a group with a VM cannot have a user namespace")
 		}
 		a.Users = &drivers.UserNamespace{}
 	}

@@ -32,7 +32,8 @@ const dir = "/run/berth/userns"
 
 // Create creates an allocation's user namespace, and a network namespace that it owns, pinned at
 // netPath. Without that ownership, a container could not mount /sys, and runc could not enter it.
-// The caller calls Remove after an error, and unpins the network namespace.
+// An empty netPath is for an allocation in the host's network. The caller calls Remove after an error, and
+// unpins the network namespace.
 func Create(allocID, netPath string) (*drivers.UserNamespace, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -45,7 +46,10 @@ func Create(allocID, netPath string) (*drivers.UserNamespace, error) {
 	ids := []syscall.SysProcIDMap{{HostID: int(hostID), Size: drivers.UserNamespaceSize}}
 	child := exec.Command("/bin/sh", "-c", "read -r line")
 	child.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNET, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true,
+		Cloneflags: unix.CLONE_NEWUSER, UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true,
+	}
+	if netPath != "" {
+		child.SysProcAttr.Cloneflags |= unix.CLONE_NEWNET
 	}
 	input, err := child.StdinPipe()
 	if err != nil {
@@ -59,7 +63,10 @@ func Create(allocID, netPath string) (*drivers.UserNamespace, error) {
 		_ = child.Wait() // read fails at the end of the input
 	}()
 	ns := &drivers.UserNamespace{Path: filepath.Join(dir, allocID), HostID: hostID}
-	return ns, errors.Join(pin(child.Process.Pid, "user", ns.Path), pin(child.Process.Pid, "net", netPath))
+	if err := pin(child.Process.Pid, "user", ns.Path); err != nil || netPath == "" {
+		return ns, err
+	}
+	return ns, pin(child.Process.Pid, "net", netPath)
 }
 
 func pin(pid int, kind, path string) error {

@@ -180,6 +180,11 @@ func remedy(check Check, b blockedNodes) string {
 		return fmt.Sprintf("see berth machine status %s (%s: %s)", b.first, wouldFit, check.Detail)
 	case KVM:
 		return fmt.Sprintf("repair KVM on %s as berth health advises, or set agent.qemu.allow_emulation there (%s)", b.first, wouldFit)
+	case "constraint":
+		if strings.Contains(check.Detail, "driver.container.user_namespace") { // implied by the group's user_namespace
+			return fmt.Sprintf("ask an operator to enable user namespaces on %s (%s; berth node status %s shows the cause), or to set host_users = true in the namespace's limits",
+				b.first, wouldFit, b.first)
+		}
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s)", b.first, wouldFit)
 	case "taint":

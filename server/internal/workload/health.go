@@ -24,7 +24,8 @@ const (
 )
 
 func (a *Service) health() feature.HealthSource {
-	return feature.HealthSource{Kinds: []string{workloadkind.Sidecar.Name}, Find: func(_ context.Context, r *feature.Report) {
+	oldDefaults := []func(*feature.Report){findHostUsers, findUncountedMIG}
+	return feature.HealthSource{Kinds: []string{workloadkind.Sidecar.Name}, OldDefaults: oldDefaults, Find: func(_ context.Context, r *feature.Report) {
 		for job := range r.View.Jobs("", "") {
 			addIdleGPUs(r, job)
 			// A parent reports the latest result of its runs, and the exit code of a session or a Slurm job is for its user.

@@ -51,7 +51,7 @@ func checkMappedUsers(g *berthv1.Group) error {
 		for part := range strings.SplitSeq(t.GetUser(), ":") {
 			if id, err := strconv.ParseUint(part, 10, 64); err == nil && id > maxMappedID {
 				return problem.New(problem.Invalid, taskPath(g, t)+".user", "ID %d does not exist in the group's user namespace", id).
-					WithRemedy("use user and group IDs up to %d", maxMappedID)
+					WithRemedy("use user and group IDs up to %d, or ask an operator for host_users = true in the namespace's limits", maxMappedID)
 			}
 		}
 	}

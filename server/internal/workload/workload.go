@@ -54,6 +54,7 @@ func (a *Service) Feature() feature.Feature {
 			{Phase: feature.Inject, On: feature.OpSubmit | feature.OpRevert, Run: injectTasks},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkMetricsSources)},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) })},
+			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert, Run: addUserNamespaces},
 			{Phase: feature.Limit, On: feature.OpSubmit, Run: feature.Refusing(checkIsolation)},
 			{Phase: feature.Review, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: a.callWebhooks},
 		},

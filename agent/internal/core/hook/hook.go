@@ -141,13 +141,13 @@ type Result struct {
 	DefaultEnv map[string]string   `json:"default_env,omitempty"`
 	OwnedFiles []drivers.OwnedFile `json:"owned_files,omitempty"`
 	Volumes    []drivers.Volume    `json:"volumes,omitempty"`
-	// UserNamespace comes with the Network that it owns.
+	// UserNamespace owns the namespace of Network, unless that is the host's.
 	UserNamespace *drivers.UserNamespace `json:"user_namespace,omitempty"`
 }
 
 // Merge adds the result of a later hook to r.
 func (r *Result) Merge(later Result) {
-	if !reflect.ValueOf(later.Network).IsZero() {
+	if !reflect.ValueOf(later.Network).IsZero() || later.UserNamespace != nil {
 		r.Network, r.UserNamespace = later.Network, later.UserNamespace
 	}
 	r.Mounts = append(r.Mounts, later.Mounts...)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
@@ -37,19 +38,21 @@ type workloadAPI struct {
 	source *source
 }
 
-// serve serves the API on a socket in a task's directory until stop is called.
-func serve(dir string, s *source) (stop func(), err error) {
-	listener, err := listen(dir)
-	if err != nil {
-		return nil, fmt.Errorf("creating the socket of the Workload API: %w", err)
-	}
-	server, done := grpc.NewServer(grpc.MaxConcurrentStreams(maxStreams), grpc.MaxRecvMsgSize(maxMessage), grpc.MaxHeaderListSize(maxMessage)), make(chan struct{})
+// serve serves the API on a socket in each of a task's directories until stop is called.
+func serve(dirs []string, s *source) (stop func(), err error) {
+	server := grpc.NewServer(grpc.MaxConcurrentStreams(maxStreams), grpc.MaxRecvMsgSize(maxMessage), grpc.MaxHeaderListSize(maxMessage))
 	workload.RegisterSpiffeWorkloadAPIServer(server, workloadAPI{source: s})
-	go func() {
-		defer close(done)
-		_ = server.Serve(netutil.LimitListener(listener, maxConnections))
-	}()
-	return func() { server.Stop(); <-done }, nil
+	var serving sync.WaitGroup
+	stop = func() { server.Stop(); serving.Wait() }
+	for _, dir := range dirs {
+		listener, err := listen(dir)
+		if err != nil {
+			stop()
+			return nil, fmt.Errorf("creating the socket of the Workload API: %w", err)
+		}
+		serving.Go(func() { _ = server.Serve(netutil.LimitListener(listener, maxConnections)) })
+	}
+	return stop, nil
 }
 
 // listen creates the socket for any user. The task controls dir, so no operation follows a symlink out of it.

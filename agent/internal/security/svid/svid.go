@@ -6,6 +6,7 @@ package svid
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -22,6 +23,8 @@ const (
 	svidFile   = "svid.pem"
 	bundleFile = "bundle.pem"
 	socketFile = "spiffe.sock"
+	// socketMount is where a task sees its socketDir.
+	socketMount = "/run/spiffe"
 
 	maxFileSize = 64 << 10
 	writeRetry  = 30 * time.Second
@@ -75,7 +78,7 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	for slow := time.After(slowAfter); ; {
 		svid, changed := s.get()
 		if svid != nil {
-			return hook.Result{Env: environment(t)}, write(t, svid)
+			return result(t), write(t, svid)
 		}
 		select {
 		case <-changed:
@@ -87,14 +90,25 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	}
 }
 
-func environment(t *hook.Task) map[string]string {
+func result(t *hook.Task) (r hook.Result) {
 	dir := t.Resolved.Dirs.Secrets
-	env := map[string]string{"BERTH_SVID_FILE": filepath.Join(dir, svidFile), "BERTH_BUNDLE_FILE": filepath.Join(dir, bundleFile)}
-	if driver := t.Spec.GetDriver(); driver == "exec" || driver == "container" {
+	r.Env = map[string]string{"BERTH_SVID_FILE": filepath.Join(dir, svidFile), "BERTH_BUNDLE_FILE": filepath.Join(dir, bundleFile)}
+	if own := socketDir(t); own != "" {
+		r.Mounts, dir = []drivers.Mount{{Source: own, Destination: socketMount, ReadOnly: true}}, socketMount
+	} else if driver := t.Spec.GetDriver(); driver == "exec" || driver == "container" {
 		dir = "/secrets" // these drivers translate paths, but not URLs
 	}
-	env["SPIFFE_ENDPOINT_SOCKET"] = "unix://" + filepath.Join(dir, socketFile)
-	return env
+	r.Env["SPIFFE_ENDPOINT_SOCKET"] = "unix://" + filepath.Join(dir, socketFile)
+	return r
+}
+
+// socketDir returns the directory of a second socket for a container in a user namespace, or "". Before Linux 6.3,
+// such a container sees its secrets through bindfs, which does not pass connections.
+func socketDir(t *hook.Task) string {
+	if !t.Group.GetUserNamespace() || t.Spec.GetDriver() != "container" {
+		return ""
+	}
+	return filepath.Join(t.StateDir, t.Spec.GetName())
 }
 
 // Recover resumes renewals and the Workload API.
@@ -148,7 +162,14 @@ func (h *Hook) source(t *hook.Task) (*source, error) {
 		return s.(*source), nil
 	}
 	s := &source{svid: read(t.Resolved.Dirs.Secrets), changed: make(chan struct{})}
-	stop, err := serve(t.Resolved.Dirs.Secrets, s)
+	dirs := []string{t.Resolved.Dirs.Secrets}
+	if dir := socketDir(t); dir != "" {
+		if err := errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755)); err != nil { // override the umask
+			return nil, err
+		}
+		dirs = append(dirs, dir)
+	}
+	stop, err := serve(dirs, s)
 	if err != nil {
 		return nil, err
 	}

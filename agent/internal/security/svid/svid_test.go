@@ -69,6 +69,25 @@ func startAgent(t *testing.T, secrets string) (*Hook, *hook.Task, func()) {
 	}, stop
 }
 
+func TestContainerInUserNamespaceHasSocketOutsideSecrets(t *testing.T) {
+	dir, err := os.MkdirTemp("", "svid") //nolint:usetesting // t.TempDir is too long for a socket address
+	check(t, err)
+	defer os.RemoveAll(dir)
+	h, task, _ := startAgent(t, t.TempDir())
+	task.StateDir, task.Group, task.Spec.Driver = dir, &berthv1.Group{UserNamespace: true}, "container"
+	check(t, h.Recover(t.Context(), task))
+	h.Catalog.Know(&berthv1.Known{Topic: berthv1.SVIDTopic("a", "t", ""), Svid: issue(t, "/web", time.Hour)})
+	result, err := h.Setup(t.Context(), task)
+	check(t, err)
+	if len(result.Mounts) != 1 || result.Env["SPIFFE_ENDPOINT_SOCKET"] != "unix://"+result.Mounts[0].Destination+"/"+socketFile {
+		t.Fatalf("the task gets %+v", result)
+	}
+	svid, err := workloadapi.FetchX509SVID(t.Context(), workloadapi.WithAddr("unix://"+result.Mounts[0].Source+"/"+socketFile))
+	if err != nil || svid.ID.Path() != "/web" {
+		t.Errorf("got %v, %v", svid, err)
+	}
+}
+
 func TestFilesAndWorkloadAPI(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

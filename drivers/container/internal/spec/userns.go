@@ -53,7 +53,7 @@ func (b *Builder) StageMounts(ctx context.Context, s *stage.Stage) error {
 		}
 		switch {
 		case err != nil:
-		case m.Type == "hugetlbfs":
+		case m.Type == "hugetlbfs", m.Type == "sysfs" && b.task.Network.Namespace == "": // only a network's owner can mount sysfs
 			source, err = s.Mount(m.Type, m.Options)
 			m.Type, m.Options = "bind", []string{"bind"}
 		case m.Type != "bind":

@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 // LiveGroup is a group of a job version that has allocations, or from which new runs start.
@@ -26,6 +27,22 @@ func (g LiveGroup) Allocs() iter.Seq[*state.AllocRow] {
 			}
 		}
 	}
+}
+
+// ByTenant reports whether the group is in a project, or its submitter lacks the capability cluster-write. Earlier
+// releases did not record that, so it also judges by the author's current rights.
+func (g LiveGroup) ByTenant() bool {
+	ns := g.view.Namespace(g.Job.GetNamespace())
+	if g.Job.GetByTenant() || ns.GetTemplate() != "" {
+		return true
+	}
+	kind, id, _ := strings.Cut(g.Job.GetModifiedBy().GetId(), ":")
+	if token := g.view.Token(id); kind == "token" && token != nil {
+		return acl.ForToken(token, g.view.Policy).Missing(acl.ClusterWrite) != 0
+	}
+	// The rights of a deleted author, and those that a user has through groups, are unknown here.
+	hasTenants := ns.GetDefaultQuota() != nil || len(ns.GetMembers()) > 0
+	return kind != "" && hasTenants && acl.ForUser(g.view.User(id), g.view.Policy).Missing(acl.ClusterWrite) != 0
 }
 
 // Problem returns a warning about the group's job, or about the resource that owns the job. Problems of
