@@ -58,7 +58,7 @@ func useOfMachine(m *topology.Machine) Use {
 	}
 	for i := range m.Devices {
 		if m.Devices[i].Healthy {
-			u.addDevice(m.Devices[i].Kind, topology.WholeDevice)
+			u.addShare(m.Devices[i].Kind, topology.WholeDevice, m.Devices[i].GPUMilli)
 		}
 	}
 	return u
@@ -74,7 +74,8 @@ func (f *Fleet) Free(nodeID string) Use {
 	u := f.nodes[slot].usage
 	free := Use{CPUMilli: u.Sum().Milli, MemoryMiB: u.Sum().Memory + u.SumHugeMiB(), DiskMiB: u.FreeDisk()}
 	for i := range u.Machine().Devices {
-		free.addDevice(u.Machine().Devices[i].Kind, uint64(u.FreeDevice(i)))
+		d := &u.Machine().Devices[i]
+		free.addShare(d.Kind, uint32(u.FreeDevice(i)), d.GPUMilli)
 	}
 	return free
 }

@@ -76,7 +76,7 @@ func appendDevice(b []byte, d *berthv1.Device) []byte {
 	if d.GetHealthy() {
 		healthy = 1
 	}
-	b = appendNumbers(b, uint64(uint32(d.GetCell())), d.GetMemoryMib(), healthy, uint64(d.GetShareableMilli()),
+	b = appendNumbers(b, uint64(uint32(d.GetCell())), d.GetMemoryMib(), healthy, uint64(d.GetShareableMilli()), uint64(d.GetGpuMilli()),
 		uint64(len(d.GetAttributes())), uint64(len(d.GetLinks())))
 	for _, text := range []string{d.GetId(), d.GetKind(), d.GetModel(), d.GetVendor(), d.GetPciRoot()} {
 		b = appendText(b, text)

@@ -125,7 +125,7 @@ func (l *Ledger) DropNode(node string) {
 }
 
 // LeastUse returns the minimum quota usage of one instance of the group. The actual usage is
-// higher if the granted exclusive cores have several threads.
+// higher if the granted exclusive cores have several threads, and by the GPU fractions of MIG instances.
 func (g *Group) LeastUse() Use {
 	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory, DiskMiB: g.req.DiskMiB, Allocs: 1,
 		BestEffortMilli: g.req.BestEffort.Milli, BestEffortMiB: g.req.BestEffort.MemoryMiB}
@@ -158,30 +158,19 @@ func (f *Fleet) SetBorrowing(namespace string, borrows bool) {
 	f.quotas.SetBorrowing(namespace, borrows)
 }
 
-// SetQuotaIsDefault sets whether explanations call a namespace's quota its default quota. Call it
-// after SetQuota.
-func (f *Fleet) SetQuotaIsDefault(namespace string, isDefault bool) {
-	if a := f.quotas.accounts[namespace]; a != nil {
-		a.isDefault = isDefault
-	}
-}
-
 // remedies returns the remedies for a job that a namespace's quota blocks. each is the usage of one instance.
 func (l *Ledger) remedies(namespace string, each *Use) []string {
-	own, set := "stop a job in namespace "+namespace, "berth namespace apply "+namespace+" -quota ..."
+	own := "stop a job in namespace " + namespace
 	a, resources := l.limits(namespace)
 	for _, r := range resources {
 		if limit := r.of(&a.quota); r.of(each) > limit && !a.mayBorrow(r) {
 			own = fmt.Sprintf("request at most %s %s: one instance exceeds the whole quota", r.format(limit), r.name)
 		}
 	}
-	switch {
-	case a == nil || !a.isDefault:
-		return []string{own, "raise the quota: " + set}
-	case a.shareOfNothing():
+	if a != nil && a.shareOfNothing() {
 		return []string{"join a node to one of the namespace's node pools"}
 	}
-	return []string{own, fmt.Sprintf("ask an operator to raise max_share_percent in limits %q, or to set a quota: %s", namespace, set)}
+	return []string{own, "raise the quota: berth namespace apply " + namespace + " -quota ..."}
 }
 
 // Borrows reports whether a job must borrow quota to start. It tests all asks of a gang, and
@@ -199,9 +188,12 @@ func (f *Fleet) Borrows(asks []*Ask) bool {
 }
 
 // maxDemandOf returns the maximum quota usage of the asks, which assumes placement on the nodes
-// with the most threads per core.
+// with the most threads per core, and MIG instances that fill their GPUs.
 func (f *Fleet) maxDemandOf(asks []*Ask) Use {
 	demand := demandOf(asks)
+	if mig := demand.DevicesMilli["mig"]; mig > 0 {
+		demand.addDevice("gpu", mig)
+	}
 	for _, ask := range asks {
 		if cores := ask.wanted() * ask.Group.req.Total.Cores; cores > 0 {
 			demand.CPUMilli += 1000 * uint64(cores*max(f.refreshCapacity().coreThreads-1, 0))

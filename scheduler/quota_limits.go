@@ -77,7 +77,7 @@ type account struct {
 	resources []quotaResource
 	limited   bool
 	borrows   bool
-	isDefault bool // the quota comes from the limit max_share_percent
+	isDefault bool // the whole quota comes from the limit max_share_percent
 	used      Use
 	nodes     map[string]*Use // usage by node, so that DropNode can subtract it
 }
@@ -90,7 +90,7 @@ func (a *account) setQuota(q *berthv1.Quota) {
 		all = append(all, quotaResource{name: kind, device: true})
 	}
 	a.resources = slices.DeleteFunc(all, func(r quotaResource) bool { return r.of(&a.quota) == 0 })
-	a.limited = len(a.resources) > 0
+	a.limited, a.isDefault = len(a.resources) > 0, q.GetSharePercent() != 0
 }
 
 // shareOfNothing reports whether the account has the default quota of node pools without nodes.

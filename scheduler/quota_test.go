@@ -176,10 +176,9 @@ func TestLedgerMatchesRecount(t *testing.T) {
 func jobOfRapid(o options) *berthv1.Job { return jobOf(nil, "job", o) }
 
 func TestDefaultQuotaReasons(t *testing.T) {
-	for cpu, want := range map[uint64][2]string{1: {"node pools have no nodes", "join a node"}, 500: {"default quota exceeded", "raise max_share_percent"}} {
+	for cpu, want := range map[uint64][2]string{1: {"node pools have no nodes", "join a node"}, 500: {"default quota exceeded", "raise the quota"}} {
 		f := NewFleet()
-		f.SetQuota("lab", &berthv1.Quota{CpuMilli: cpu}, func(func(*berthv1.Alloc) bool) {})
-		f.SetQuotaIsDefault("lab", true)
+		f.SetQuota("lab", &berthv1.Quota{CpuMilli: cpu, SharePercent: 50}, func(func(*berthv1.Alloc) bool) {})
 		reason, remedies := f.quotas.OverUse("lab", &Use{CPUMilli: 1000}), strings.Join(f.quotas.remedies("lab", &Use{CPUMilli: 1000}), "; ")
 		if !strings.Contains(reason, want[0]) || !strings.Contains(remedies, want[1]) {
 			t.Errorf("quota of %dm: got %q and %q, want %q", cpu, reason, remedies, want)
@@ -198,5 +197,28 @@ func TestQuotaRemedyDependsOnTheRequest(t *testing.T) {
 	f.SetBorrowing("lab", true)
 	if got := f.quotas.remedies("lab", &Use{MemoryMiB: 513})[0]; strings.Contains(got, "whole quota") {
 		t.Errorf("a namespace that may borrow got %q", got)
+	}
+}
+
+func TestQuotaOfGPUsBoundsMIGInstances(t *testing.T) {
+	for ask, want := range map[string]int{"count=8 device=mig,1": 5, "count=3 device=mig,2": 2, "count=6 device=mig,1 gang": 0, "count=5 device=mig,1 gang": 5} {
+		w := &world{t: t, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
+		w.run("node n")
+		w.run("cell 4x2 64000")
+		for i := range 8 {
+			w.run(fmt.Sprintf("device m%d mig", i))
+			w.nodes["n"].GetHardware().GetDevices()[i].GpuMilli = 250
+		}
+		w.flush()
+		w.f.SetQuota("default", &berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 1250}}, noAllocs)
+		o := parseOptions(strings.Fields(ask))
+		placed, unplaced := Place(w.f, []*Ask{askOf(t, jobOf(t, "job", o), o)})
+		var used Use
+		for _, p := range placed {
+			used.Add(UseOf(p.Assignment))
+		}
+		if len(placed) != want || len(unplaced) > 0 && !unplaced[0].OverQuota || !proto.Equal(w.f.Quotas().Used("default"), used.Quota()) {
+			t.Errorf("%s: placed %d with %v, and left %v; want %d", ask, len(placed), w.f.Quotas().Used("default"), unplaced, want)
+		}
 	}
 }

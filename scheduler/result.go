@@ -63,7 +63,7 @@ func (res *Result) Assignment(i int) *berthv1.Assignment {
 		t := fit.TaskChoice{Cells: cells[:n.cells]}
 		for _, d := range devices[:n.devices] {
 			dev := &node.usage.Machine().Devices[node.usage.Machine().DeviceIndex(d.ID)]
-			t.Devices = append(t.Devices, fit.GrantedDevice{Kind: dev.Kind, Id: d.ID, Share: d.ShareMilli})
+			t.Devices = append(t.Devices, fit.GrantedDevice{Kind: dev.Kind, Id: d.ID, Share: d.ShareMilli, GPUMilli: dev.GPUMilli})
 		}
 		c.Tasks = append(c.Tasks, t)
 		cells, devices = cells[n.cells:], devices[n.devices:]

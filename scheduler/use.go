@@ -36,7 +36,7 @@ func UseOf(a *berthv1.Assignment) Use {
 			}
 		}
 		for _, d := range task.GetDevices() {
-			u.addDevice(d.GetKind(), uint64(d.GetShareMilli()))
+			u.addShare(d.GetKind(), d.GetShareMilli(), d.GetGpuMilli())
 		}
 	}
 	return u
@@ -55,10 +55,17 @@ func useOfGrant(m *topology.Machine, g *topology.Grant) Use {
 	}
 	for i := range g.Devices {
 		if k := m.DeviceIndex(g.Devices[i].ID); k >= 0 {
-			u.addDevice(m.Devices[k].Kind, uint64(g.Devices[i].ShareMilli))
+			u.addShare(m.Devices[k].Kind, g.Devices[i].ShareMilli, m.Devices[k].GPUMilli)
 		}
 	}
 	return u
+}
+
+// addShare adds a share of a device, which for a MIG instance is also a fraction of a GPU.
+func (u *Use) addShare(kind string, share, gpuMilli uint32) {
+	if u.addDevice(kind, uint64(share)); share > 0 && gpuMilli > 0 {
+		u.addDevice("gpu", uint64(gpuMilli))
+	}
 }
 
 func (u *Use) addDevice(kind string, n uint64) {

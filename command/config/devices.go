@@ -16,7 +16,7 @@ type Devices struct {
 	KubeletPluginDir string            `cfg:"kubelet_plugin_dir" check:"path" doc:"Directory where kubelet device plugins register, usually /var/lib/kubelet/device-plugins. Default: plugins are disabled."`
 	NVIDIADriverRoot string            `cfg:"nvidia_driver_root" check:"path" doc:"Root of the NVIDIA driver installation. Default /."`
 	FatalXids        []int             `cfg:"fatal_xids" check:"between 1 and 999" doc:"NVIDIA Xid errors that mark a GPU as unhealthy, in addition to the built-in list."`
-	IMEXChannels     map[string]string `cfg:"imex_channels" doc:"NVIDIA IMEX channel for the GPU tasks of each namespace. Other namespaces get none. Default: channel 0 for all, if the host has it."`
+	IMEXChannels     map[string]string `cfg:"imex_channels" doc:"NVIDIA IMEX channel for the GPU tasks of each namespace. Other namespaces get none. Default: the servers give each namespace its own, if the host has channel 0."`
 	SRIOV            []SRIOV           `cfg:"sriov" doc:"SR-IOV virtual functions (VFs) of one physical function (PF). The label is the PF's interface name or PCI address."`
 }
 

@@ -147,6 +147,7 @@ func (r *applyRun) plan(ctx context.Context) (*apply.Plan, error) {
 		}
 	}
 	for _, c := range changes {
+		c.Replace = r.prune
 		if r.width = max(r.width, len(c.ID.String())); !r.detach {
 			c.Timeout = r.wait
 		}
@@ -185,6 +186,9 @@ func (r *applyRun) done(action string) string {
 }
 
 func (r *applyRun) write(ctx context.Context, c *apply.Change) error {
+	if c.Kept != "" {
+		r.Warn([]string{c.ID.String() + ": keeps " + c.Kept + ", which the file omits; to lift a limit, set another value, or apply with -set and -prune"})
+	}
 	if !c.Writes() && !c.Skipped {
 		return nil
 	}

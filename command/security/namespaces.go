@@ -67,6 +67,8 @@ func namespaceStatus(a *cli.App) *cobra.Command {
 			}
 			if n.GetQuota() == nil && n.GetDefaultQuota() != nil {
 				a.Printf("has the default quota, from the limit max_share_percent\n")
+			} else if percent := n.GetDefaultQuota().GetSharePercent(); percent > 0 {
+				a.Printf("has %d%% of each resource that its quota omits, from the limit max_share_percent\n", percent)
 			}
 			if n.GetBorrow() {
 				a.Printf("may borrow idle quota\n")
@@ -108,11 +110,9 @@ func namespaceApply(a *cli.App) *cobra.Command {
 		if cmd.Flags().Changed("borrow") || f.noQuota && len(f.quota) == 0 {
 			n.Borrow = f.borrow
 		}
-		hadDefault := n.GetQuota() == nil && n.GetDefaultQuota() != nil
 		if err := f.apply(n); err != nil {
 			return err
 		}
-		a.Warn(quotaWarnings(f.quota, hadDefault))
 		if f.borrow {
 			a.Warn(borrowWarnings(ctx, c))
 		}
@@ -127,7 +127,7 @@ func namespaceApply(a *cli.App) *cobra.Command {
 	cmd.Flags().StringSliceVar(&f.quota, "quota", nil, "limit as `resource=amount`, such as cpu=64 or gpu=16; comma-separated or repeated")
 	cmd.Flags().StringSliceVar(&f.drivers, "allow-drivers", nil, "restrict jobs to these `drivers`; comma-separated or repeated")
 	cmd.Flags().BoolVar(&f.anyDriver, "allow-any-driver", false, "allow all drivers")
-	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all limits")
+	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all amounts of the quota")
 	cmd.Flags().Uint32Var(&f.weight, "weight", 1, "fair-share weight, a `number` up to 10000")
 	cmd.Flags().BoolVar(&f.borrow, "borrow", false, "allow the namespace to use the idle quota of other namespaces until they reclaim it; -borrow=false disables this")
 	cmd.ValidArgsFunction = a.CompleteNamespaces

@@ -17,7 +17,8 @@ import (
 
 const quotaHelp = "A quota limits the total resources of the namespace's allocations: cpu (in threads, or as \"500m\"), memory (including hugepages), disk, allocs, storage (volumes in pools), " +
 	"and devices by kind, such as gpu=16. Best-effort work counts against best_effort_cpu and best_effort_memory, which default to cpu and memory. " +
-	"Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
+	"MIG instances count as fractions of a GPU. For a resource that the quota omits, tenants keep their share of the cluster (the limit max_share_percent). " +
+	"An empty amount (\"gpu=\") removes one amount, and -no-quota removes all."
 
 // setQuota applies a limit such as "gpu=16" to q.
 func setQuota(q *berthv1.Quota, limit string) error {
@@ -25,14 +26,17 @@ func setQuota(q *berthv1.Quota, limit string) error {
 	if !ok || key == "" {
 		return problem.New(problem.Invalid, "-quota", "expected resource=amount, got %q", limit).WithRemedy("for example: cpu=64, memory=256GiB or gpu=16")
 	}
+	zero := problem.New(problem.Invalid, "-quota", "%s: the amount must be above 0", key).WithRemedy("to allow almost nothing, use the smallest amount")
 	amount := func(unit berthv1.Unit) (n uint64, err error) {
 		if text == "" {
 			return 0, nil
 		}
 		if n, err = jobspec.Quantity(text, unit); err != nil {
-			err = problem.New(problem.Invalid, "-quota", "%s: %w", key, err)
+			return 0, problem.New(problem.Invalid, "-quota", "%s: %w", key, err)
+		} else if n == 0 {
+			return 0, zero
 		}
-		return n, err
+		return n, nil
 	}
 	var err error
 	switch key {
@@ -53,6 +57,8 @@ func setQuota(q *berthv1.Quota, limit string) error {
 		if text != "" {
 			if q.Allocs, err = strconv.ParseUint(text, 10, 64); err != nil {
 				err = problem.New(problem.Invalid, "-quota", "invalid allocation count %q", text)
+			} else if q.GetAllocs() == 0 {
+				err = zero
 			}
 		}
 	default:
@@ -66,21 +72,6 @@ func setQuota(q *berthv1.Quota, limit string) error {
 		}
 	}
 	return err
-}
-
-// quotaWarnings returns a warning for each way in which -quota flags leave a resource unlimited.
-func quotaWarnings(limits []string, hadDefault bool) (warnings []string) {
-	for _, limit := range limits {
-		var q berthv1.Quota
-		if key, text, _ := strings.Cut(limit, "="); text != "" && setQuota(&q, limit) == nil &&
-			q.GetCpuMilli()+q.GetMemoryMib()+q.GetDiskMib()+q.GetStorageMib()+q.GetAllocs()+q.GetBestEffortCpuMilli()+q.GetBestEffortMemoryMib()+q.GetDevicesMilli()[key] == 0 {
-			warnings = append(warnings, fmt.Sprintf("-quota %s sets no limit; to allow almost nothing, use the smallest amount", limit))
-		}
-	}
-	if hadDefault && len(limits) > 0 {
-		warnings = append(warnings, "this quota replaces the default quota, so the resources that it does not name are now unlimited")
-	}
-	return warnings
 }
 
 // borrowWarnings warns if the default limits keep tenants from reclaiming the quota that they lend.

@@ -41,6 +41,9 @@ func (m *Manager) attach(ctx context.Context, t *hook.Task, running bool) (hook.
 			Confined: confined(t), Namespace: t.Resolved.Namespace, Warn: func(message string) { t.Event("device warning", message) },
 			Grants: slices.DeleteFunc(slices.Clone(grants), func(g *Grant) bool { return g.Provider != p.Name() }),
 		}
+		if t.Assigned != nil {
+			r.IMEXChannel = t.Assigned.ImexChannel
+		}
 		if len(r.Grants) > 0 {
 			if err := m.prepare(ctx, p, r, running, &result); err != nil {
 				return hook.Result{}, err

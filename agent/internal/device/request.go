@@ -24,6 +24,8 @@ type Request struct {
 	Confined bool
 	// Namespace is the namespace of the task's job.
 	Namespace string
+	// IMEXChannel is the channel that the servers have assigned to that namespace, or nil.
+	IMEXChannel *uint32
 	// Warn adds an event to the task.
 	Warn   func(message string)
 	Grants []*Grant

@@ -19,6 +19,8 @@ type Change struct {
 	Live     *Object
 	Diff     []*berthv1.FieldDiff
 	Warnings []string
+	// Kept lists the stored limits and amounts of a quota that the declaration omits, and that still apply.
+	Kept string
 	// Skipped is set if the declaration lacks the secret values that the object needs, or would repeat
 	// an operation.
 	Skipped bool
@@ -31,6 +33,8 @@ type Change struct {
 	Unbuilt bool
 	// Retry, if set before planning, submits an unchanged job again if it or its rollout has failed.
 	Retry bool
+	// Replace, if set before planning, also removes the limits and the amounts of a quota that the declaration omits.
+	Replace bool
 
 	kind *Kind
 	doc  *jobspec.Document

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"cmp"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -41,6 +42,22 @@ func (p *Plan) checkCount(c *Change, declared int) error {
 			WithRemedy("raise max_count")
 	}
 	return nil
+}
+
+// inherit replaces the declared spec by completed, which also has the stored limits that the declaration omits.
+// With Change.Replace it only warns that those are removed.
+func (c *Change) inherit(completed proto.Message) {
+	var omitted []string
+	for _, d := range jobspec.DiffMessages(c.spec, completed) {
+		omitted = append(omitted, d.GetPath())
+	}
+	switch list := strings.Join(omitted, ", "); {
+	case list == "":
+	case c.Replace:
+		c.Warnings = append(c.Warnings, "this removes "+list)
+	default:
+		c.spec, c.Kept = completed, list
+	}
 }
 
 // limitedDiff returns how new limits change a job that is otherwise unchanged. admitted is the

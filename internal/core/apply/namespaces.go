@@ -57,7 +57,7 @@ func namespaceOf(c *Change) (*berthv1.Namespace, error) {
 	return ns, err
 }
 
-// checkZeroQuota refuses an amount of 0. It reads as "allow none", but is stored as unlimited.
+// checkZeroQuota refuses an amount of 0. It reads as "allow none", but is stored as omitted.
 func checkZeroQuota(c *Change, q *berthv1.Quota) error {
 	amounts := map[string]uint64{
 		"cpu_milli": q.GetCpuMilli(), "memory_mib": q.GetMemoryMib(), "disk_mib": q.GetDiskMib(), "storage_mib": q.GetStorageMib(), "allocs": q.GetAllocs(),
@@ -82,6 +82,9 @@ func (h namespaces) plan(ctx context.Context, c *Change, _ *Plan) error {
 		return err
 	}
 	c.spec = namespaceObject(ns).Spec
+	ns.Quota = ns.GetQuota().Completed(stored[*berthv1.Namespace](c.Live).GetQuota())
+	c.inherit(namespaceObject(ns).Spec)
+	ns, _ = namespaceOf(c) // its amounts are valid
 	if c.compare(); c.Writes() {
 		_, err = h.Namespaces.SetNamespace(ctx, &berthv1.SetNamespaceRequest{Namespace: ns, DryRun: true})
 	}

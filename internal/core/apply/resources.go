@@ -83,6 +83,9 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 		c.Skipped, c.Warnings = true, []string{"the file is an export of a whole cluster, so this would run again; to run it, apply it from a file of its own"}
 		return nil
 	}
+	if inherit := h.def.About().Inherit; inherit != nil && c.Live != nil {
+		c.inherit(inherit(c.spec, c.Live.Spec))
+	}
 	q := h.request(c)
 	q.DryRun = true
 	if ns := h.def.About().Ref(c.Namespace, c.Name).GetNamespace(); p.creates(ID{Kind: "namespace", Name: ns}) {
@@ -108,7 +111,7 @@ func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
 		c.refused = err
 	}
 	if c.Writes() {
-		c.Warnings = append(h.warn(ctx, c), r.GetWarnings()...)
+		c.Warnings = slices.Concat(c.Warnings, h.warn(ctx, c), r.GetWarnings())
 	}
 	return nil
 }

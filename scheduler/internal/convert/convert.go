@@ -165,8 +165,8 @@ func deviceOf(d *berthv1.Device, cells []*berthv1.Cell) topology.Device {
 	out := topology.Device{
 		ID: d.GetId(), Kind: d.GetKind(), Model: d.GetModel(), Vendor: d.GetVendor(),
 		Cell: cell, PCIRoot: d.GetPciRoot(), MemoryMiB: d.GetMemoryMib(), Healthy: d.GetHealthy(),
-		Attributes: d.GetAttributes(),
-		Shareable:  d.GetShareableMilli() > 0 && d.GetShareableMilli() < topology.WholeDevice,
+		Attributes: d.GetAttributes(), GPUMilli: d.GetGpuMilli(),
+		Shareable: d.GetShareableMilli() > 0 && d.GetShareableMilli() < topology.WholeDevice,
 	}
 	for _, l := range d.GetLinks() {
 		out.Links = append(out.Links, topology.Link{Peer: l.GetPeer(), Type: l.GetType(), Lanes: l.GetLanes()})

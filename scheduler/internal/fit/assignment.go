@@ -64,7 +64,7 @@ func (s *Builder) exact(c *Choice) []*berthv1.TaskGrant {
 			}
 		}
 		for _, d := range c.Tasks[i].Devices {
-			t.Devices = append(t.Devices, &berthv1.DeviceGrant{Kind: d.Kind, Id: d.Id, ShareMilli: d.Share})
+			t.Devices = append(t.Devices, &berthv1.DeviceGrant{Kind: d.Kind, Id: d.Id, ShareMilli: d.Share, GpuMilli: d.GPUMilli})
 		}
 		tasks[i] = t
 	}

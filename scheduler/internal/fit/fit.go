@@ -42,8 +42,8 @@ type TaskChoice struct {
 
 // GrantedDevice is a device, or a share of one in thousandths.
 type GrantedDevice struct {
-	Kind, Id string
-	Share    uint32
+	Kind, Id        string
+	Share, GPUMilli uint32
 }
 
 // Fit chooses a grant. If it reports true, it has added the grant to u.
@@ -211,7 +211,7 @@ func (x *Fitter) takeDevices() {
 		w := &x.search.req.DeviceRequests[i]
 		for _, d := range picks[:w.Need.Count] {
 			dev, t := &m.Devices[d], &c.Tasks[w.task]
-			t.Devices = append(t.Devices, GrantedDevice{dev.Kind, dev.ID, w.Need.Share})
+			t.Devices = append(t.Devices, GrantedDevice{dev.Kind, dev.ID, w.Need.Share, dev.GPUMilli})
 			c.Grant.Devices = append(c.Grant.Devices, m.Device(int(d), w.Need.Share))
 			if slices.Contains(x.search.set, dev.Cell) {
 				x.writer.preferCell(w.task, dev.Cell)

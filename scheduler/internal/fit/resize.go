@@ -199,7 +199,7 @@ func (r *resizer) resizeDevices(t *taskNeed, grant *berthv1.TaskGrant) ([]*berth
 					continue
 				}
 				r.heldDevices[dev.ID] = true
-				out, missing = append(out, &berthv1.DeviceGrant{Kind: dev.Kind, Id: dev.ID, ShareMilli: d.Share}), missing-1
+				out, missing = append(out, &berthv1.DeviceGrant{Kind: dev.Kind, Id: dev.ID, ShareMilli: d.Share, GpuMilli: dev.GPUMilli}), missing-1
 			}
 		}
 		if missing > 0 {

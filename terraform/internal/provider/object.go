@@ -117,7 +117,7 @@ func warn(d *diag.Diagnostics, change *apply.Change) {
 func (o *object) plan(ctx context.Context, state values, retry bool) (*apply.Change, error) {
 	change, err := o.parse(o.conn.Cluster, state)
 	if err == nil {
-		change.Retry = retry
+		change.Retry, change.Replace = retry, true // Terraform's plan shows what is removed
 		_, err = o.conn.Plan(ctx, []*apply.Change{change})
 	}
 	return change, err

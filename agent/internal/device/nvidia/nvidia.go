@@ -40,7 +40,7 @@ type Config struct {
 	DriverRoot string
 	// FatalXids are fatal in addition to the built-in list.
 	FatalXids []int
-	// IMEXChannels maps namespaces to IMEX channels. If it is empty, all tasks get channel 0.
+	// IMEXChannels maps namespaces to IMEX channels. If it is empty, the servers assign them.
 	IMEXChannels map[string]int
 	// Dir stores MIG layouts.
 	Dir string

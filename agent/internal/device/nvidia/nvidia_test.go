@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/agent/internal/device/devicetest"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/testkit/nvmltest"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func address(gpu int) string { return fmt.Sprintf("fade:%02x:00.0", gpu) }
@@ -75,6 +76,7 @@ func TestNVML(t *testing.T) {
 		setup := func(driver, namespace string) hook.Result {
 			task := h.Task("env", driver, "gpu", address(6), address(5))
 			task.Driver.Name, task.Resolved.Namespace = driver, namespace
+			task.Assigned = &berthv1.Alloc{ImexChannel: map[string]*uint32{"a": new(uint32(1)), "b": new(uint32(2))}[namespace]}
 			defer m.Teardown(ctx, &task.Alloc)
 			r, err := m.Setup(ctx, task)
 			contains(t, err, "<nil>")
@@ -82,10 +84,14 @@ func TestNVML(t *testing.T) {
 		}
 		contains(t, setup("container", "").DefaultEnv, "CUDA_VISIBLE_DEVICES:0,1]")
 		contains(t, setup("plugin", "").DefaultEnv, "CUDA_VISIBLE_DEVICES:GPU-5,GPU-6]")
-		for _, channel := range []string{"0", "3"} {
+		for _, channel := range []string{"0", "1", "2", "3"} {
 			h.Symlink("dev/nvidia-caps-imex-channels/channel"+channel, "../nvidiactl")
 		}
-		contains(t, devicetest.Paths(setup("container", "a")), "channel0")
+		contains(t, devicetest.Paths(setup("container", "a")), "channel1")
+		contains(t, devicetest.Paths(setup("container", "b")), "channel2")
+		if paths := devicetest.Paths(setup("container", "unassigned")); strings.Contains(paths, "channel") {
+			t.Errorf("a namespace that the servers gave no channel got %s", paths)
+		}
 		p.cfg.IMEXChannels = map[string]int{"a": 3}
 		contains(t, devicetest.Paths(setup("container", "a")), "channel3")
 		if paths := devicetest.Paths(setup("container", "b")); strings.Contains(paths, "channel") {

@@ -49,7 +49,7 @@ func (p *Provider) Prepare(ctx context.Context, r *device.Request) (*cdi.Contain
 	if r.RootFS || p.cfg.DriverRoot != "/" {
 		p.addDriver(edits, r)
 	}
-	p.addIMEXChannel(ctx, edits, r.Namespace)
+	p.addIMEXChannel(ctx, edits, r)
 	// CUDA numbers the GPUs that a process can open, and vLLM and others accept only those numbers.
 	// An MPS daemon numbers the GPUs in its own way.
 	visible := indexes
@@ -62,12 +62,15 @@ func (p *Provider) Prepare(ctx context.Context, r *device.Request) (*cdi.Contain
 }
 
 // addIMEXChannel adds the channel through which GPUs share memory across nodes over NVLink. Tasks
-// on the same channel can import each other's exported memory.
-func (p *Provider) addIMEXChannel(ctx context.Context, edits *cdi.ContainerEdits, namespace string) {
-	channel, assigned := p.cfg.IMEXChannels[namespace]
-	path := fmt.Sprintf("/dev/nvidia-caps-imex-channels/channel%d", channel)
-	if assigned || len(p.cfg.IMEXChannels) == 0 && exists(filepath.Join(p.cfg.DriverRoot, path)) {
-		p.addFile(ctx, edits, path, "-i", fmt.Sprintf("%d:1", channel))
+// on the same channel can import each other's exported memory, so each namespace has its own.
+func (p *Provider) addIMEXChannel(ctx context.Context, edits *cdi.ContainerEdits, r *device.Request) {
+	const dir = "/dev/nvidia-caps-imex-channels"
+	channel, assigned := p.cfg.IMEXChannels[r.Namespace]
+	if len(p.cfg.IMEXChannels) == 0 && r.IMEXChannel != nil {
+		channel, assigned = int(*r.IMEXChannel), exists(filepath.Join(p.cfg.DriverRoot, dir, "channel0")) // otherwise the host does not use IMEX
+	}
+	if assigned {
+		p.addFile(ctx, edits, fmt.Sprintf("%s/channel%d", dir, channel), "-i", fmt.Sprintf("%d:1", channel))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/image/cosign/cosigntest"
@@ -91,7 +92,7 @@ func TestSidecarsUnderIsolationLimits(t *testing.T) {
 	stored := func() *berthv1.Job { return api.store.View().Job("lab", "web") }
 	update := func(limits, image string) error {
 		t.Helper()
-		c.rest(admin, "PUT", "/v1/resources/limits/lab", `{"spec": `+limits+`}`).contains(t, 200, "")
+		c.replaceLimits(admin, securitykind.Limits.Ref("", "lab"), limits).contains(t, 200, "")
 		c.rest(admin, "PUT", "/v1/resources/sidecar/logs",
 			fmt.Sprintf(`{"spec": {"tasks": [{"name": "logs", "driver": "container", "config": {"image": %q}}]}}`, image)).contains(t, 200, "")
 		sources := sidecar.Sources(api.store.View())

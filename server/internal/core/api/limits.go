@@ -51,7 +51,7 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 // shareWarnings announces the default quota that limitShare would set. A dry run does not know it.
 func shareWarnings(ctx context.Context, view *state.View, namespace string) []string {
 	first := share.First(view, namespace, rpc.LimitsOf(ctx, view, namespace))
-	if first == nil {
+	if first == nil || view.Namespace(namespace).GetQuota() != nil {
 		return nil
 	}
 	return []string{fmt.Sprintf("with this job, namespace %q gets a default quota (%g CPU threads, %d MiB of memory); the plan does not check it",

@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/fsm"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/share"
 )
@@ -19,6 +20,7 @@ import (
 func TestDefaultQuota(t *testing.T) {
 	c := newSecuredCluster(t)
 	c.addNamespaces("lab", "ops")
+	c.update(func(tx *state.Tx) { tx.SetFeatureLevel(berthv1.FeatureLevel()) })
 	operator, developer := c.token("operator"), c.token("developer:lab")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -45,10 +47,13 @@ func TestDefaultQuota(t *testing.T) {
 	quota := func(cpu, memory, disk, allocs, gpus uint64) *berthv1.Quota {
 		return &berthv1.Quota{CpuMilli: cpu, MemoryMib: memory, DiskMib: disk, Allocs: allocs, DevicesMilli: map[string]uint64{"gpu": gpus * 1000}}
 	}
+	amounts := func(namespace string) *berthv1.Quota {
+		return (*berthv1.Quota)(nil).Completed(c.leader.store.View().Namespace(namespace).EffectiveQuota())
+	}
 	await := func(namespace string, want *berthv1.Quota) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			got := c.leader.store.View().Namespace(namespace).EffectiveQuota()
+			got := amounts(namespace)
 			if proto.Equal(got, want) {
 				return
 			}
@@ -64,7 +69,7 @@ func TestDefaultQuota(t *testing.T) {
 	c.rest(developer, "POST", "/v1/jobs/plan", `{"job": {"name": "j", "namespace": "lab", "groups": [{"name": "g",
 		"tasks": [{"name": "t", "driver": "exec", "config": {"command": "true"}}]}]}}`).contains(t, 200, "gets a default quota (1 CPU threads, 512 MiB")
 	submit(developer, "lab")
-	if got := c.leader.store.View().Namespace("lab").EffectiveQuota(); !proto.Equal(got, quota(1000, 512, 50, 500, 1)) {
+	if got := amounts("lab"); !proto.Equal(got, quota(1000, 512, 50, 500, 1)) {
 		t.Errorf("the tenant's first job was registered under the quota %v", got)
 	}
 	c.rest(operator, "PUT", "/v1/resources/limits/lab", `{"spec": {"unsized_volumes": false}}`).contains(t, 200, "")
@@ -88,7 +93,9 @@ func TestDefaultQuota(t *testing.T) {
 	await("lab", quota(3000, 1536, 110, 1500, 2))
 
 	c.rest(operator, "PUT", "/v1/namespaces/ops", `{"quota": {"allocs": "7"}}`).contains(t, 200, "")
-	await("ops", &berthv1.Quota{Allocs: 7})
+	await("ops", quota(1000, 512, 50, 7, 1)) // naming one amount lifts no other
+	addNode("n4", "big")
+	await("ops", quota(1500, 768, 75, 7, 1))
 	c.rest(operator, "DELETE", "/v1/resources/default_limits/default", "").contains(t, 200, "")
 	await("lab", nil)
 }

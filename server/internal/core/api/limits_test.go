@@ -9,7 +9,14 @@ import (
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/security/securitykind"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// replaceLimits writes limits with a check-and-set, which removes the stored fields that spec omits.
+func (c *securedCluster) replaceLimits(secret string, ref *berthv1.ResourceRef, spec string) response {
+	body := fmt.Sprintf(`{"spec": %s, "check": true, "check_revision": "%d"}`, spec, c.leader.store.View().Resource(ref).GetSpecRevision())
+	return c.rest(secret, "PUT", "/v1/resources/"+ref.GetKind()+"/"+ref.GetName(), body)
+}
 
 func TestLimits(t *testing.T) {
 	c := newSecuredCluster(t)
@@ -26,7 +33,7 @@ func TestLimits(t *testing.T) {
 	}
 	const plain = `"config": {"command": "true"},`
 	limit := func(spec string) response {
-		return c.rest(operator, "PUT", "/v1/resources/limits/lab", `{"spec": `+spec+`}`)
+		return c.replaceLimits(operator, securitykind.Limits.Ref("", "lab"), spec)
 	}
 	preempts := func() bool { return c.leader.store.View().Job("lab", "a").GetPreempt() }
 
@@ -97,7 +104,7 @@ func TestLimitsOfStoredJobs(t *testing.T) {
 		return c.rest(developer, "POST", "/v1/jobs/"+path, `{`+fields+`"namespace": "lab"}`)
 	}
 	limit := func(spec string) {
-		c.rest(operator, "PUT", "/v1/resources/default_limits/default", `{"spec": `+spec+`}`).contains(t, 200, "")
+		c.replaceLimits(operator, securitykind.DefaultLimits.Ref("", "default"), spec).contains(t, 200, "")
 	}
 	submit(operator, "web", `"priority": 90,`).contains(t, 200, "")
 	submit(operator, "convert", `"priority": 90, "type": "batch", "parameters": {},`).contains(t, 200, "")
@@ -155,4 +162,17 @@ func TestVariableInUse(t *testing.T) {
 	c.rest(operator, "DELETE", "/v1/variables/db?if_unused=true", "").contains(t, 409, "used by job web")
 	c.rest(operator, "DELETE", "/v1/jobs/web", "").contains(t, 200, "")
 	c.rest(operator, "DELETE", "/v1/variables/db?if_unused=true", "").contains(t, 200, "")
+}
+
+func TestWritingOneLimitKeepsTheOthers(t *testing.T) {
+	c := newSecuredCluster(t)
+	c.addNamespaces("lab")
+	operator := c.token("operator")
+	for _, path := range []string{"/v1/resources/limits/lab", "/v1/resources/default_limits/default"} {
+		c.rest(operator, "PUT", path, `{"spec": {"enforce_disk": true, "drivers": ["container"], "max_count": {"job": "5"}}}`).contains(t, 200, "")
+		c.rest(operator, "PUT", path, `{"spec": {"whole_node": true, "max_count": {"*": "9"}}}`).contains(t, 200, "")
+		for _, kept := range []string{"enforce_disk", "container", `"job"`, "whole_node"} {
+			c.rest(operator, "GET", path, "").contains(t, 200, kept)
+		}
+	}
 }

@@ -81,7 +81,10 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	}
 	ns := proto.CloneOf(q.GetNamespace())
 	ns.Id, ns.CreateRevision, ns.ModifyRevision, ns.DefaultQuota = "", 0, 0, nil
-	ns.Members, ns.Template, ns.Scratch = nil, "", false // the FSM keeps the stored ones
+	if ns.GetQuota() != nil {
+		ns.Quota.SharePercent = 0
+	}
+	ns.Members, ns.Template, ns.Scratch, ns.ImexChannel = nil, "", false, nil // the FSM keeps the stored ones
 	if q.GetDryRun() {
 		return ns, nil
 	}

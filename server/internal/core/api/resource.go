@@ -112,6 +112,8 @@ func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequ
 	if err != nil {
 		return nil, nil, err
 	}
+	change := &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}
+	inherit(kind, change, s.a.store.View().Resource(ref))
 	if err := authorizeSpec(ctx, kind, ref, set.GetSpec()); err != nil {
 		return nil, nil, err
 	}
@@ -121,7 +123,19 @@ func (s resourceService) prepare(ctx context.Context, q *berthv1.SetResourceRequ
 		}
 	}
 	set.ByTenant, set.Author = rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0, s.a.author(ctx)
-	return kind, &berthv1.ResourceChanged{Ref: ref, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision(), Change: &berthv1.ResourceChanged_Set{Set: set}}, nil
+	return kind, change, nil
+}
+
+// inherit applies the kind's Inherit to a change that is no check-and-set, and makes it one. stored may be nil.
+func inherit(kind resource.Definition, change *berthv1.ResourceChanged, stored *berthv1.Resource) {
+	if kind.About().Inherit == nil || change.GetCheck() || stored == nil {
+		return
+	}
+	next, old := kind.New(), kind.New()
+	resource.DecodeStored(change.GetSet().GetSpec(), next)
+	resource.DecodeStored(stored.GetSpec(), old)
+	change.GetSet().Spec = resource.Encode(kind.About().Inherit(next, old))
+	change.Check, change.CheckRevision = true, stored.GetSpecRevision()
 }
 
 // admitChange checks a change against a state, and sets its limit from that state. The planned resources

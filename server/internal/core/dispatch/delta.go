@@ -78,7 +78,9 @@ func (s *session) appendAssignments(b []byte, complete bool, updates []allocUpda
 		if updates[i].job != nil && !row.Ended() && s.needsJob(updates[i].job) {
 			b = protowire.AppendBytes(protowire.AppendTag(b, assignJobs, protowire.BytesType), s.server.jobs.get(updates[i].job, s.server.decryptJob))
 		}
-		b = appendNested(b, assignAllocs, func(b []byte) []byte { return s.appendPlatforms(row.AppendWire(b), &updates[i]) })
+		b = appendNested(b, assignAllocs, func(b []byte) []byte {
+			return s.appendIMEXChannel(s.appendPlatforms(row.AppendWire(b), &updates[i]), row)
+		})
 	}
 	s.sentRevision = resultsIn
 	return b
@@ -92,6 +94,17 @@ func (s *session) appendPlatforms(b []byte, u *allocUpdate) []byte {
 	}
 	field := &berthv1.Alloc{VmPlatforms: s.server.platforms.Of(s.server.cfg.Store.View(), g, u.row.Alloc())}
 	b, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(b, field) // its strings come from valid messages
+	return b
+}
+
+// appendIMEXChannel adds the field imex_channel to an encoded allocation that has devices.
+func (s *session) appendIMEXChannel(b []byte, row *state.AllocRow) []byte {
+	if !slices.ContainsFunc(row.Assignment().GetTasks(), func(t *berthv1.TaskGrant) bool { return len(t.GetDevices()) > 0 }) {
+		return b
+	}
+	if ns := s.server.cfg.Store.View().Namespace(row.Namespace()); ns != nil {
+		b, _ = proto.MarshalOptions{}.MarshalAppend(b, &berthv1.Alloc{ImexChannel: ns.ImexChannel}) // a number cannot fail
+	}
 	return b
 }
 

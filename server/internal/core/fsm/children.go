@@ -103,6 +103,7 @@ func (a *applier) putVersion(job, stored *berthv1.Job) {
 		j.ModifyRevision, j.SpecRevision = a.Revision(), a.Revision()
 		j.SubmitTime, j.NamespaceId = a.timestamp, a.SuccessorID(j.GetNamespace())
 	}))
+	a.assignIMEXChannel(job)
 }
 
 // recordScaling records a scaling event.

@@ -279,6 +279,7 @@ func (a *applier) raiseFeatureLevel(f *berthv1.FeatureLevelRaised) {
 	a.adoptConductors(f.GetLevel())
 	a.SetFeatureLevel(f.GetLevel())
 	a.adoptVolumes()
+	a.adoptGPUs()
 }
 
 // applySecurity applies the entries for credentials, keys, variables, images, machines and resources.

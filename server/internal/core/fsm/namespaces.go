@@ -28,6 +28,9 @@ func (a *applier) withServerFields(settings *berthv1.Namespace, name string) *be
 	stored := a.Namespace(name)
 	return cloneWith(settings, func(n *berthv1.Namespace) {
 		n.Name, n.Id, n.CreateRevision, n.DefaultQuota = name, stored.GetId(), stored.GetCreateRevision(), stored.GetDefaultQuota()
+		if n.ImexChannel = nil; stored != nil {
+			n.ImexChannel = stored.ImexChannel
+		}
 		if n.Members, n.Template = stored.GetMembers(), stored.GetTemplate(); stored == nil {
 			n.Id, n.CreateRevision = a.newNamespaceID(name), a.Revision()
 		} else {

@@ -13,6 +13,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 	if mib := a.volumeMiB(node.GetId()); mib != node.GetVolumeMib() {
 		node = cloneWith(node, func(n *berthv1.Node) { n.VolumeMib = mib })
 	}
+	node = a.withGPUFractions(node)
 	hardware, err := a.grants.hardware.Of(node)
 	if err != nil {
 		return err

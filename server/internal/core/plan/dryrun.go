@@ -310,7 +310,6 @@ func fleetOf(view *state.View, now time.Time) *scheduler.Fleet {
 	for ns := range view.Namespaces() {
 		fleet.SetQuota(ns.GetName(), ns.EffectiveQuota(), func(func(*berthv1.Alloc) bool) {})
 		fleet.SetBorrowing(ns.GetName(), ns.GetBorrow())
-		fleet.SetQuotaIsDefault(ns.GetName(), ns.GetQuota() == nil)
 	}
 	for job := range view.Jobs("", "") {
 		fleet.Join(job)

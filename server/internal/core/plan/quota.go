@@ -98,7 +98,6 @@ func (l *Loop) updateQuotas(now time.Time, allocsIn func(string) iter.Seq[*berth
 		}
 		l.fleet.SetQuota(name, quota, allocsIn(name))
 		l.fleet.SetBorrowing(name, ns.GetBorrow())
-		l.fleet.SetQuotaIsDefault(name, ns.GetQuota() == nil)
 		if delete(q.borrowers, name); ns.GetBorrow() && quota != nil {
 			q.borrowers[name] = true
 		}

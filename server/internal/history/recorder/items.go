@@ -191,7 +191,7 @@ func (b *batch) describeNamespace(before, after *berthv1.Namespace) {
 	} else if after == nil {
 		s.emit(event{action: "deleted"})
 		return
-	} else if fields := changedFields(before, after, "members", "default_quota"); len(fields) > 0 {
+	} else if fields := changedFields(before, after, "members", "default_quota", "imex_channel"); len(fields) > 0 {
 		s.emit(event{action: "updated", detail: changed(fields)})
 	}
 	member := func(m *berthv1.NamespaceMember) string {

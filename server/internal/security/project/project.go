@@ -105,17 +105,18 @@ func (p *planner) set(kind resource.Definition, name string, spec proto.Message)
 	return Changed
 }
 
-func (p *planner) settings(stored *berthv1.Namespace, q *berthv1.CreateProjectRequest, template string) (err error) {
+func (p *planner) settings(stored *berthv1.Namespace, q *berthv1.CreateProjectRequest, template string) error {
 	next, outcome := proto.CloneOf(stored), Unchanged
 	if stored == nil {
-		next, outcome = &berthv1.Namespace{Name: p.name, Template: template}, Created
-		if next.Quota, err = securitykind.QuotaOf(cmp.Or(p.template.GetQuota(), securitykind.BuiltinProjectTemplate.GetQuota())); err != nil {
+		declared, err := securitykind.QuotaOf(p.template.GetQuota())
+		if err != nil {
 			return err
 		}
+		builtin, _ := securitykind.QuotaOf(securitykind.BuiltinProjectTemplate.GetQuota()) // it is valid
+		next, outcome = &berthv1.Namespace{Name: p.name, Template: template, Quota: declared.Completed(builtin)}, Created
 	}
 	if proto.Size(q.GetQuota()) > 0 {
-		next.Quota = cmp.Or(next.GetQuota(), &berthv1.Quota{})
-		proto.Merge(next.GetQuota(), q.GetQuota())
+		next.Quota = q.GetQuota().Completed(next.GetQuota())
 	}
 	if stored != nil && !proto.Equal(stored.GetQuota(), next.GetQuota()) {
 		outcome = Changed
@@ -148,11 +149,10 @@ func (p *planner) limits(isolated bool) {
 	switch {
 	case stored != nil:
 		detail = "berth describe limits " + p.name + " shows them"
-	case limits != nil:
-	case p.View.Resource(securitykind.DefaultLimits.Ref("", securitykind.DefaultLimits.FixedName)) != nil:
+	case p.View.Resource(securitykind.DefaultLimits.Ref("", securitykind.DefaultLimits.FixedName)) == nil:
+		limits, detail = securitykind.CompleteLimits(limits, securitykind.DefaultLimits.Example), "those of the template and the built-in ones"
+	case limits == nil:
 		limits, detail = &berthv1.Limits{}, "the cluster's default limits" // a copy would hide later changes
-	default:
-		limits, detail = proto.CloneOf(securitykind.DefaultLimits.Example), "the built-in limits"
 	}
 	if stored == nil && limits.EnforceDisk == nil {
 		limits.EnforceDisk = new(true) // so that a container cannot fill its node's disk

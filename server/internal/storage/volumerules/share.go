@@ -5,11 +5,12 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// checkShare returns an error if a namespace with the default quota would hold more than
+// checkShare returns an error if a namespace whose quota omits storage would hold more than
 // max_share_percent of a pool. The capacity of a local pool is the sum over all nodes. The pool
 // LocalPool shares its disks with allocations and retained disks, so those count too.
 func checkShare(s State, namespace string, p Pool, more uint64) error {
-	if ns := s.Namespace(namespace); more == 0 || ns.GetQuota() != nil || ns.GetDefaultQuota() == nil {
+	own, share := s.Namespace(namespace).GetQuota(), s.Namespace(namespace).GetDefaultQuota()
+	if more == 0 || share == nil || own.GetStorageMib() > 0 || own != nil && share.GetSharePercent() == 0 {
 		return nil
 	}
 	var capacity, used uint64
@@ -38,7 +39,7 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 	if limit := min(capacity, 1<<48) * uint64(p.Overcommit()) / 100 * percent / 100; used+more > limit {
 		return problem.New(problem.Exhausted, "size", "namespace %q uses %d MiB of its default quota of %d MiB in storage pool %s, and needs %d MiB more",
 			namespace, used, limit, p.Name, more).
-			WithRemedy("%sdelete volumes and remove them from the recycle bin, or ask an operator to raise max_share_percent or set a quota", strandedRemedy(s, namespace))
+			WithRemedy("%sdelete volumes and remove them from the recycle bin, or ask an operator for a quota of storage", strandedRemedy(s, namespace))
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package share derives the default quota of a namespace from the limit max_share_percent and the
+// Package share derives the default quota of a namespace, which completes its own quota, from the limit max_share_percent and the
 // cluster's capacity. The API sets a namespace's first default quota, and a controller on the leader
 // keeps it up to date.
 package share
@@ -25,6 +25,8 @@ const (
 	allocsPerNode = 1000
 	// interval spaces out the scans of all nodes.
 	interval = time.Second
+	// completingLevel is the feature level from which a default quota also applies next to a quota.
+	completingLevel = 5
 )
 
 // capacities is the capacity of each node pool. It includes nodes that are down, so that an outage
@@ -41,7 +43,9 @@ func capacitiesOf(view *state.View) capacities {
 		q.DiskMib += node.GetHardware().GetDiskMib()
 		q.Allocs += allocsPerNode
 		for _, d := range node.GetHardware().GetDevices() {
-			q.DevicesMilli[d.GetKind()] += 1000
+			if q.DevicesMilli[d.GetKind()] += 1000; d.GetGpuMilli() > 0 {
+				q.DevicesMilli["gpu"] += uint64(d.GetGpuMilli())
+			}
 		}
 	}
 	return pools
@@ -73,27 +77,27 @@ func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits)
 		}
 	}
 	for kind, n := range q.GetDevicesMilli() {
-		q.DevicesMilli[kind] = (n/1000*percent + 99) / 100 * 1000 // whole devices, rounded up
+		q.DevicesMilli[kind] = ((n+999)/1000*percent + 99) / 100 * 1000 // whole devices, rounded up
+	}
+	if view.FeatureLevel() >= completingLevel {
+		q.SharePercent = l.GetMaxSharePercent()
 	}
 	return q
 }
 
 // First returns the entry that must precede new work under the caller's limits, or nil.
 func First(view *state.View, namespace string, l *berthv1.Limits) *berthv1.DefaultQuotaSet {
-	if ns := view.Namespace(namespace); l.GetMaxSharePercent() == 0 || ns == nil || ns.EffectiveQuota() != nil {
+	if ns := view.Namespace(namespace); l.GetMaxSharePercent() == 0 || ns == nil || ns.GetDefaultQuota() != nil {
 		return nil
 	}
 	return &berthv1.DefaultQuotaSet{Namespace: namespace, Quota: capacitiesOf(view).quota(view, namespace, l)}
 }
 
-// outdated returns the changes that bring the default quotas up to date. One that a namespace's own quota overrides
-// is left until it applies again, so that a new node does not cause a write for every project.
+// outdated returns the changes that bring the default quotas up to date. One that would not change the effective quota
+// is left until it does, so that a new node does not cause a write for every project.
 func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 	var pools capacities
 	for ns := range view.Namespaces() {
-		if ns.GetQuota() != nil && ns.GetDefaultQuota() != nil {
-			continue
-		}
 		own := securitykind.Limits.Spec(view.Resource(securitykind.Limits.Ref("", ns.GetName())))
 		if ns.GetDefaultQuota() == nil && own.GetMaxSharePercent() == 0 {
 			continue
@@ -105,7 +109,8 @@ func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 			}
 			want = pools.quota(view, ns.GetName(), l)
 		}
-		if !proto.Equal(want, ns.GetDefaultQuota()) {
+		next := &berthv1.Namespace{Quota: ns.GetQuota(), DefaultQuota: want}
+		if ns.GetDefaultQuota() == nil || want.GetSharePercent() != ns.GetDefaultQuota().GetSharePercent() || !proto.Equal(next.EffectiveQuota(), ns.EffectiveQuota()) {
 			changes = append(changes, &berthv1.DefaultQuotaSet{Namespace: ns.GetName(), Quota: want})
 		}
 	}

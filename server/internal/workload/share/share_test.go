@@ -1,6 +1,7 @@
 package share
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -12,15 +13,25 @@ import (
 
 func TestOverriddenDefaultQuotaIsNotRewritten(t *testing.T) {
 	store, one := state.New(), &berthv1.Quota{Allocs: 1}
+	all, share := &berthv1.Quota{CpuMilli: 1, MemoryMib: 1, DiskMib: 1, Allocs: 1}, &berthv1.Quota{Allocs: 1, SharePercent: 50}
 	store.Update(1, time.Now(), func(tx *state.Tx) {
+		tx.SetFeatureLevel(completingLevel)
 		tx.PutNode(&berthv1.Node{Id: "n"})
-		for _, ns := range []*berthv1.Namespace{{Name: "applies", DefaultQuota: one}, {Name: "first", Quota: one}, {Name: "overridden", Quota: one, DefaultQuota: one}} {
+		for _, ns := range []*berthv1.Namespace{
+			{Name: "applies", DefaultQuota: share}, {Name: "first", Quota: one}, {Name: "old", Quota: all, DefaultQuota: one},
+			{Name: "overridden", Quota: all, DefaultQuota: share}, {Name: "partial", Quota: one, DefaultQuota: share},
+		} {
 			tx.PutNamespace(ns)
 			tx.PutResource(&berthv1.Resource{Kind: securitykind.Limits.Name, Namespace: ns.GetName(), Name: ns.GetName(), Spec: resource.Encode(&berthv1.Limits{MaxSharePercent: new(uint32(50))})})
 		}
 	})
-	got := outdated(store.View())
-	if len(got) != 2 || got[0].GetNamespace() != "applies" || got[1].GetNamespace() != "first" || got[0].GetQuota().GetAllocs() != allocsPerNode/2 {
-		t.Errorf("got %v", got)
+	var names []string
+	for _, change := range outdated(store.View()) {
+		if names = append(names, change.GetNamespace()); change.GetQuota().GetAllocs() != allocsPerNode/2 || change.GetQuota().GetSharePercent() != 50 {
+			t.Errorf("got %v", change)
+		}
+	}
+	if want := []string{"applies", "first", "old", "partial"}; !slices.Equal(names, want) {
+		t.Errorf("rewrote %q, want %q", names, want)
 	}
 }

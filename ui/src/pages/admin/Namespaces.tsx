@@ -96,11 +96,11 @@ export function Namespaces() {
               columns={{
                 Name: (n) => <Link href={`/jobs?${new URLSearchParams({ namespace: n.name })}`}>{n.name}</Link>,
                 Description: (n) => n.description,
-                Quota: ({ quota }) =>
+                Quota: ({ quota, default_quota }) =>
                   [
                     ...amounts.flatMap(({ key, format }) => (num(quota?.[key]) > 0 ? format(quota?.[key]) : [])),
                     ...devicesOf(quota),
-                  ].join(", ") || "none",
+                  ].join(", ") || (default_quota ? "default" : "none"),
                 Drivers: (n) => n.allowed_drivers.join(", ") || "any",
                 Weight: (n) => n.weight || 1,
                 Actions: (n) => <Actions namespace={n} onDelete={setDeletion} />,
@@ -174,6 +174,8 @@ function Actions({ namespace, onDelete }: { namespace: Namespace; onDelete: (del
 }
 
 function Fields({ namespace: n }: { namespace?: Namespace }) {
+  const share = n?.default_quota?.share_percent;
+  const omitted = share ? `${share}% of the cluster` : "The default quota";
   return (
     <>
       <Field label="Description" name="description" defaultValue={n?.description} />
@@ -186,7 +188,7 @@ function Fields({ namespace: n }: { namespace?: Namespace }) {
             type="number"
             min={0}
             step={1 / scale}
-            placeholder={key.startsWith("best_effort") ? "As for other work" : "No limit"}
+            placeholder={key.startsWith("best_effort") ? "As for other work" : omitted}
             defaultValue={num(n?.quota?.[key]) / scale || ""}
           />
         ))}
