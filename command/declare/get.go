@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/security"
@@ -25,15 +26,13 @@ func GetCommand(a *cli.App) *cobra.Command {
 	var format string
 	var all bool
 	var cmd *cobra.Command
-	cmd = a.Leaf("get [KIND] [NAME...]", "List objects, or export them for berth apply",
+	cmd = a.Remote("get [KIND] [NAME...]", "List objects, or export them for berth apply",
 		"Without arguments, lists the kinds. KIND `all` selects every kind that you may read. An export has the installed packs and the assigned addresses. "+
 			"It omits secret values, stopped jobs, the jobs that resources own, and what runs only once, such as batch jobs and maintenances. "+
 			"A tenant's export of `all` as HCL or YAML also omits the objects that the tenant may not write.",
-		func(ctx context.Context, args []string) error {
-			cluster, err := cluster(a)
+		func(ctx context.Context, c *client.Client, args []string) error {
+			cluster := apply.New(c)
 			switch {
-			case err != nil:
-				return err
 			case !slices.Contains([]string{"", "text", "hcl", "yaml", "json"}, format):
 				return cli.UsageError(cmd, "unknown format %q; use hcl, yaml, json or text", format)
 			case len(args) == 0:
@@ -41,7 +40,7 @@ func GetCommand(a *cli.App) *cobra.Command {
 			case len(args) > 1 && (all || args[0] == "all"):
 				return cli.UsageError(cmd, "a name needs one kind and one namespace")
 			}
-			namespace := a.Client.Namespace()
+			namespace := c.Namespace()
 			if all {
 				namespace = "*"
 			}
@@ -51,7 +50,7 @@ func GetCommand(a *cli.App) *cobra.Command {
 			}
 			if format == "" || format == "text" {
 				if len(args) == 2 && objects[0].Kind == traffickind.LoadBalancer.Name {
-					return traffic.ShowLoadBalancer(ctx, a, objects[0].Stored.(*berthv1.Resource), objects[0].Status)
+					return traffic.ShowLoadBalancer(ctx, a, c, objects[0].Stored.(*berthv1.Resource), objects[0].Status)
 				}
 				return printObjects(a, objects, columns, args[0] == "all")
 			}
@@ -155,15 +154,12 @@ func printDocuments(a *cli.App, docs []*jobspec.Document, syntax jobspec.Syntax)
 
 // DescribeCommand returns `berth describe`.
 func DescribeCommand(a *cli.App) *cobra.Command {
-	return a.Leaf("describe KIND NAME", "Show an object's status, references and spec", "", func(ctx context.Context, args []string) error {
-		cluster, err := cluster(a)
-		if err != nil {
-			return err
-		}
+	return a.Remote("describe KIND NAME", "Show an object's status, references and spec", "", func(ctx context.Context, c *client.Client, args []string) error {
+		cluster := apply.New(c)
 		if _, err := cluster.Kind(args[0]); err != nil {
 			return err
 		}
-		objects, _, err := findObjects(ctx, a, cluster, a.Client.Namespace(), args)
+		objects, _, err := findObjects(ctx, a, cluster, c.Namespace(), args)
 		if err != nil {
 			return err
 		}
@@ -199,19 +195,16 @@ func DeleteCommand(a *cli.App) *cobra.Command {
 	var files fileFlags
 	var yes bool
 	var cmd *cobra.Command
-	cmd = a.Leaf("delete [KIND] [NAME...]", "Delete objects by name, or those that files declare",
+	cmd = a.Remote("delete [KIND] [NAME...]", "Delete objects by name, or those that files declare",
 		"Deletes the data of volumes and variables. A job is purged, unless it has disks, in which case it is only stopped. An object in use is not deleted.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			if (len(files.paths) > 0) == (len(args) > 0) || len(args) == 1 || len(args) > 0 && args[0] == "all" {
 				return cli.UsageError(cmd, "specify either a kind and names, or -f")
 			}
-			cluster, err := cluster(a)
-			if err != nil {
-				return err
-			}
+			cluster := apply.New(c)
 			var objects []*apply.Object
 			if len(args) > 0 {
-				objects, _, err = findObjects(ctx, a, cluster, a.Client.Namespace(), args)
+				objects, _, err = findObjects(ctx, a, cluster, c.Namespace(), args)
 			} else {
 				objects, err = declaredObjects(ctx, a, cluster, &files)
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/health/healthkind"
@@ -22,12 +23,12 @@ const exitWarning, exitCritical, exitUnknown = 1, 2, 3
 
 // Command returns `berth health`.
 func Command(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("health", "List the current problems, worst first",
+	cmd := a.Remote("health", "List the current problems, worst first",
 		"Lists each problem with its cause and the next step. It covers all that you may read, unless you pass -namespace. "+
 			"The problems of servers, nodes and other parts of the cluster need read access to every namespace.\n\n"+
 			"Exit codes: 0 without problems, 1 for warnings, 2 for a critical problem, and 3 if the cluster cannot be asked. Silenced problems do not count.",
-		func(ctx context.Context, _ []string) error {
-			resp, err := listProblems(ctx, a)
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			resp, err := listProblems(ctx, a, c)
 			if err == nil {
 				err = a.Show(resp, func() error { printProblems(a, resp); return nil })
 			}
@@ -45,11 +46,7 @@ func Command(a *cli.App) *cobra.Command {
 }
 
 // listProblems asks the leader, or the contacted server if there is none.
-func listProblems(ctx context.Context, a *cli.App) (*berthv1.ListProblemsResponse, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func listProblems(ctx context.Context, a *cli.App, c *client.Client) (*berthv1.ListProblemsResponse, error) {
 	server, err := c.Status.GetHealth(ctx, &berthv1.GetHealthRequest{})
 	if err != nil {
 		return nil, err

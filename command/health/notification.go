@@ -32,16 +32,12 @@ func SilenceCommand(a *cli.App) *cobra.Command {
 	var length time.Duration
 	var cluster bool
 	spec := &berthv1.Silence{}
-	cmd := a.Leaf("silence NAME PATTERN...", "Keep notifications from sending some problems for a while",
+	cmd := a.Remote("silence NAME PATTERN...", "Keep notifications from sending some problems for a while",
 		"Creates or replaces the silence resource NAME. A pattern matches the IDs of problems, which are KIND/NAMESPACE/NAME/CHECK, and * stands for any text. "+
 			"berth health -json shows the IDs. Declare recurring maintenance windows with berth apply.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if length <= 0 {
 				return problem.New(problem.Invalid, "-for", "the duration must be positive")
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			if spec.Match, spec.Until = args[1:], time.Now().Add(length).UTC().Format(time.RFC3339); cluster {
 				spec.Scope = healthkind.ScopeCluster

@@ -78,23 +78,19 @@ var finishedID = regexp.MustCompile(`^\d+-\d+$`)
 
 func resultCommand(a *cli.App) *cobra.Command {
 	var spec bool
-	cmd := a.Remote("result JOB|ID", "Show the result, last output or spec of a finished job",
+	cmd := cli.Query(a, "result JOB|ID", "Show the result, last output or spec of a finished job",
 		"Shows the run with an ID from berth history jobs, or the latest run of a job in the current namespace.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			f, err := findJob(ctx, c, args[0])
-			if err != nil {
-				return err
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.FinishedJob, error) {
+			return findJob(ctx, c, args[0])
+		}, func(f *berthv1.FinishedJob) error {
+			if spec {
+				return printSpec(a, f)
 			}
-			return a.Show(f, func() error {
-				if spec {
-					return printSpec(a, f)
-				}
-				printResult(a, f)
-				return nil
-			})
+			printResult(a, f)
+			return nil
 		})
 	cmd.Flags().BoolVar(&spec, "spec", false, "print the job's spec as HCL, which berth run accepts")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func findJob(ctx context.Context, c *client.Client, nameOrID string) (*berthv1.FinishedJob, error) {

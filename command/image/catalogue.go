@@ -16,21 +16,16 @@ import (
 )
 
 func imageCatalogue(a *cli.App) *cobra.Command {
-	cmd := a.Remote("catalogue", "List the cloud images that can be downloaded", "USER is the account that cloud-init creates by default. Store an image with berth image download.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
+	return cli.List(a, "catalogue", "List the cloud images that can be downloaded", "USER is the account that cloud-init creates by default. Store an image with berth image download.",
+		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.CloudImage, error) {
 			r, err := c.Images.ListCloudImages(ctx, &berthv1.ListCloudImagesRequest{})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a, r.GetImages(), func() error {
-				t := ui.NewTable(ui.Column{Title: "IMAGE"}, ui.Column{Title: "ARCH"}, ui.Column{Title: "USER", Drop: 2}, ui.Column{Title: "DESCRIPTION", Drop: 1})
-				for _, i := range r.GetImages() {
-					t.Add(i.GetName(), i.GetArch(), i.GetUser(), i.GetDescription())
-				}
-				return a.Table(t)
-			})
-		})
-	return a.WithOutput(cmd)
+			return r.GetImages(), err
+		}, cli.Table[*berthv1.CloudImage]{
+			Columns: []ui.Column{{Title: "IMAGE"}, {Title: "ARCH"}, {Title: "USER", Drop: 2}, {Title: "DESCRIPTION", Drop: 1}},
+			Row: func(i *berthv1.CloudImage) []any {
+				return []any{i.GetName(), i.GetArch(), i.GetUser(), i.GetDescription()}
+			},
+		}.Printer(a))
 }
 
 func imageDownload(a *cli.App) *cobra.Command {

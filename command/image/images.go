@@ -30,38 +30,34 @@ func imageImport(a *cli.App) *cobra.Command {
 	var checksum string
 	var plainHTTP, private bool
 	image := &berthv1.Image{}
-	cmd := a.Leaf("import NAME FILE", "Import an image",
+	var cmd *cobra.Command
+	cmd = a.Remote("import NAME FILE", "Import an image",
 		"For a container image, NAME is REPOSITORY:TAG in the current namespace. FILE is an OCI or Docker archive, or docker://REGISTRY/NAME:TAG, which this command downloads with your Docker credentials. "+
 			"Signatures and attestations are copied too.\n\n"+
 			"For a VM, FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. If FILE is -, it is read from standard input. "+
 			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
-			"Truncated images and images with a backing file are rejected. Importing a new image under an existing name does not affect jobs that were already submitted. "+OwnerHelp, nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		if i := (containerImport{name: args[0], source: args[1], arch: image.GetArch(), checksum: checksum, plainHTTP: plainHTTP}); i.applies(image.GetFormat()) {
-			return importContainerImage(a, cmd, c, i)
-		}
-		src, size, err := openImage(a, args[1])
-		if err != nil {
-			return err
-		}
-		defer src.Close()
-		image.Name = args[0]
-		if !a.Structured() {
-			src = &progressReader{ReadCloser: src, progress: a.NewProgress(), size: size}
-		}
-		if private {
-			image.Namespace = c.Namespace()
-		}
-		imported, err := c.ImportImage(cmd.Context(), image, checksum, src)
-		if err != nil {
-			return err
-		}
-		return showStoredImage(a, imported)
-	}
+			"Truncated images and images with a backing file are rejected. Importing a new image under an existing name does not affect jobs that were already submitted. "+OwnerHelp, func(ctx context.Context, c *client.Client, args []string) error {
+			if i := (containerImport{name: args[0], source: args[1], arch: image.GetArch(), checksum: checksum, plainHTTP: plainHTTP}); i.applies(image.GetFormat()) {
+				return importContainerImage(a, cmd, c, i)
+			}
+			src, size, err := openImage(a, args[1])
+			if err != nil {
+				return err
+			}
+			defer src.Close()
+			image.Name = args[0]
+			if !a.Structured() {
+				src = &progressReader{ReadCloser: src, progress: a.NewProgress(), size: size}
+			}
+			if private {
+				image.Namespace = c.Namespace()
+			}
+			imported, err := c.ImportImage(ctx, image, checksum, src)
+			if err != nil {
+				return err
+			}
+			return showStoredImage(a, imported)
+		})
 	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX, or of a container image's manifest")
 	cmd.Flags().BoolVar(&private, "private", false, PrivateHelp)
 	cmd.Flags().BoolVar(&plainHTTP, "plain-http", false, "allow a registry without TLS")

@@ -2,6 +2,7 @@ package image
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -18,46 +20,42 @@ import (
 
 func imagePrefetch(a *cli.App) *cobra.Command {
 	q := &berthv1.PrefetchImageRequest{}
-	cmd := a.Leaf("prefetch [IMAGE]", "Download an image to nodes before a job needs it",
+	var cmd *cobra.Command
+	cmd = a.Remote("prefetch [IMAGE]", "Download an image to nodes before a job needs it",
 		"IMAGE is a container image or a VM image, written as in a task's config. With -job, the nodes that meet the job's constraints download all of its images. "+
-			"By default, all ready and eligible nodes with the image's driver are selected. The command waits for all of them, and fails if any node fails. Interrupting it cancels the downloads.", nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		if len(args) > 0 {
-			q.Image = args[0]
-		}
-		if ref, ok := berthv1.ParseStoreImage(q.GetImage()); ok && ref.Repository != "" {
-			q.Namespace = ref.Namespace
-		}
-		for flag, empty := range map[string]bool{"node": len(q.GetNodes()) == 0, "pool": q.GetPool() == "", "filter": q.GetNodeFilter() == ""} {
-			if empty && cmd.Flags().Changed(flag) {
-				return problem.New(problem.Invalid, "-"+flag, "the value is empty").WithRemedy("omit the flag to select all nodes")
+			"By default, all ready and eligible nodes with the image's driver are selected. The command waits for all of them, and fails if any node fails. Interrupting it cancels the downloads.", func(ctx context.Context, c *client.Client, args []string) error {
+			if len(args) > 0 {
+				q.Image = args[0]
 			}
-		}
-		stream, err := c.Images.PrefetchImage(cmd.Context(), q)
-		if err != nil {
-			return err
-		}
-		progress, p := a.NewProgress(), prefetchState{nodes: map[string]*berthv1.PrefetchProgress{}}
-		for {
-			update, err := stream.Recv()
-			if errors.Is(err, io.EOF) {
-				return showPrefetch(a, &p)
+			if ref, ok := berthv1.ParseStoreImage(q.GetImage()); ok && ref.Repository != "" {
+				q.Namespace = ref.Namespace
 			}
+			for flag, empty := range map[string]bool{"node": len(q.GetNodes()) == 0, "pool": q.GetPool() == "", "filter": q.GetNodeFilter() == ""} {
+				if empty && cmd.Flags().Changed(flag) {
+					return problem.New(problem.Invalid, "-"+flag, "the value is empty").WithRemedy("omit the flag to select all nodes")
+				}
+			}
+			stream, err := c.Images.PrefetchImage(ctx, q)
 			if err != nil {
 				return err
 			}
-			if stage := p.apply(update); !a.Structured() {
-				progress.Update([]ui.Stage{stage})
-				if !progress.Live() && update.GetMessage() != "" && update.GetNodeId() == p.followed {
-					a.Printf("%s\n", stage.Detail)
+			progress, p := a.NewProgress(), prefetchState{nodes: map[string]*berthv1.PrefetchProgress{}}
+			for {
+				update, err := stream.Recv()
+				if errors.Is(err, io.EOF) {
+					return showPrefetch(a, &p)
+				}
+				if err != nil {
+					return err
+				}
+				if stage := p.apply(update); !a.Structured() {
+					progress.Update([]ui.Stage{stage})
+					if !progress.Live() && update.GetMessage() != "" && update.GetNodeId() == p.followed {
+						a.Printf("%s\n", stage.Detail)
+					}
 				}
 			}
-		}
-	}
+		})
 	f := cmd.Flags()
 	f.StringVar(&q.Job, "job", "", "prefetch the images of this `job` instead of IMAGE")
 	f.StringSliceVar(&q.Nodes, "node", nil, "select this `node`; repeatable")

@@ -18,14 +18,6 @@ import (
 // jobsPerRegistryPage is the page size of requests that read from registries.
 const jobsPerRegistryPage = 100
 
-func listImageUses(ctx context.Context, a *cli.App, q *berthv1.ListImageUsesRequest) ([]*berthv1.ImageUse, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
-	return client.All(ctx, c.ImageUses.ListImageUses, q, (*berthv1.ListImageUsesResponse).GetUses)
-}
-
 // withImageUses adds the images that jobs use to the command that lists stored images.
 func withImageUses(a *cli.App, cmd *cobra.Command, prefix *string) {
 	only, listStored := cmd.Flags().Bool("jobs", false, "list only the images that jobs use, with their digests"), cmd.RunE
@@ -35,7 +27,11 @@ func withImageUses(a *cli.App, cmd *cobra.Command, prefix *string) {
 				return err
 			}
 		}
-		uses, err := listImageUses(cmd.Context(), a, &berthv1.ListImageUsesRequest{})
+		c, err := a.API()
+		if err != nil {
+			return err
+		}
+		uses, err := client.All(cmd.Context(), c.ImageUses.ListImageUses, &berthv1.ListImageUsesRequest{}, (*berthv1.ListImageUsesResponse).GetUses)
 		uses = slices.DeleteFunc(uses, func(u *berthv1.ImageUse) bool { return !strings.HasPrefix(u.GetImage(), *prefix) })
 		switch {
 		case *only && err != nil:
@@ -75,14 +71,14 @@ func useRow(a *cli.App, u *berthv1.ImageUse, more ...any) []any {
 
 func imageSearch(a *cli.App) *cobra.Command {
 	var version string
-	cmd := a.Leaf("search PACKAGE", "Find the jobs whose container images contain a package",
+	cmd := a.Remote("search PACKAGE", "Find the jobs whose container images contain a package",
 		"Searches the SPDX and CycloneDX SBOMs that are attached to the images of active jobs, whether or not they are signed. "+
 			"Images without a readable SBOM are listed too, because they may contain the package.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if args[0] == "" {
 				return problem.New(problem.Invalid, "PACKAGE", "no package specified")
 			}
-			uses, err := listImageUses(ctx, a, &berthv1.ListImageUsesRequest{Package: args[0], Version: version, PageSize: jobsPerRegistryPage})
+			uses, err := client.All(ctx, c.ImageUses.ListImageUses, &berthv1.ListImageUsesRequest{Package: args[0], Version: version, PageSize: jobsPerRegistryPage}, (*berthv1.ListImageUsesResponse).GetUses)
 			if err != nil {
 				return err
 			}
@@ -121,10 +117,10 @@ func taskOf(a *cli.App, u *berthv1.ImageUse) string {
 }
 
 func imageCheck(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("check", "Check active jobs against the image policies",
+	cmd := a.Remote("check", "Check active jobs against the image policies",
 		"Verifies the digests that run now, against the policies in every mode. It changes nothing. The exit code is 1 if there are violations.",
-		func(ctx context.Context, _ []string) error {
-			uses, err := listImageUses(ctx, a, &berthv1.ListImageUsesRequest{Check: true, PageSize: jobsPerRegistryPage})
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			uses, err := client.All(ctx, c.ImageUses.ListImageUses, &berthv1.ListImageUsesRequest{Check: true, PageSize: jobsPerRegistryPage}, (*berthv1.ListImageUsesResponse).GetUses)
 			if err != nil {
 				return err
 			}

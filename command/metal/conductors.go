@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -18,8 +19,8 @@ func (a *app) conductorCommands() *cobra.Command {
 }
 
 func (a *app) conductorList() *cobra.Command {
-	cmd := a.ClusterLeaf("list", "List the conductors that are approved or waiting", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
-		r, err := c.ListConductors(ctx, &berthv1.ListConductorsRequest{})
+	cmd := a.Remote("list", "List the conductors that are approved or waiting", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		r, err := c.Cluster.ListConductors(ctx, &berthv1.ListConductorsRequest{})
 		if err != nil {
 			return err
 		}
@@ -40,10 +41,10 @@ func (a *app) conductorList() *cobra.Command {
 }
 
 func (a *app) conductorApprove() *cobra.Command {
-	return a.ClusterLeaf("approve NODE", "Let a node manage machines and receive their BMC passwords",
+	return a.Remote("approve NODE", "Let a node manage machines and receive their BMC passwords",
 		"The node must have joined the cluster, but need not be running. The approval covers every zone.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
-			approval, err := c.ApproveConductor(ctx, &berthv1.ApproveConductorRequest{Node: args[0]})
+		func(ctx context.Context, c *client.Client, args []string) error {
+			approval, err := c.Cluster.ApproveConductor(ctx, &berthv1.ApproveConductorRequest{Node: args[0]})
 			if err != nil {
 				return err
 			}
@@ -54,13 +55,13 @@ func (a *app) conductorApprove() *cobra.Command {
 
 func (a *app) conductorRevoke() *cobra.Command {
 	var yes bool
-	cmd := a.ClusterLeaf("revoke NODE", "Withdraw the approval of a conductor",
+	cmd := a.Remote("revoke NODE", "Withdraw the approval of a conductor",
 		"Other conductors take over its machines when its lease has expired. The node keeps running its allocations.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := a.Confirm(yes, "Stop node %s from managing machines?", args[0]); err != nil {
 				return err
 			}
-			approval, err := c.RevokeConductor(ctx, &berthv1.RevokeConductorRequest{Node: args[0]})
+			approval, err := c.Cluster.RevokeConductor(ctx, &berthv1.RevokeConductorRequest{Node: args[0]})
 			if err != nil {
 				return err
 			}

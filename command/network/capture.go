@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/bytesize"
@@ -19,16 +20,12 @@ import (
 func (a *app) captureCommand() *cobra.Command {
 	var req berthv1.CapturePacketsRequest
 	var duration time.Duration
-	cmd := a.Leaf("capture ALLOC [FILE]", "Record an allocation's packets in pcap format",
+	cmd := a.Remote("capture ALLOC [FILE]", "Record an allocation's packets in pcap format",
 		"Records what the allocation sends, and what its security groups let in, until a limit is reached or you press Ctrl-C. Without FILE, the packets go to standard output, as for `tcpdump -n -r -`.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			toFile := len(args) > 1 && args[1] != "-"
 			if !toFile && a.Term.Out {
 				return problem.New(problem.Invalid, "FILE", "cannot write packets to a terminal").WithRemedy("name a file, or pipe the output to tcpdump -n -r -")
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			req.AllocId, req.Duration = args[0], durationpb.New(duration)
 			out := &captureOutput{app: a}

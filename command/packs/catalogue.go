@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/packs/pack"
@@ -119,19 +120,15 @@ func (a *app) publish() *cobra.Command {
 func (a *app) withdraw() *cobra.Command {
 	var yes bool
 	q := &berthv1.WithdrawPackRequest{}
-	cmd := a.Leaf("withdraw PACK@VERSION", "Remove a published version from the catalogue",
+	cmd := a.Remote("withdraw PACK@VERSION", "Remove a published version from the catalogue",
 		"Its installations keep working, and report the withdrawal. The version cannot be installed or published again.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			ref, err := packref.Parse(args[0])
 			if q.Cluster = q.GetCluster() || ref.Scope == packref.Cluster; err != nil || ref.Version == "" || ref.Scope != "" && ref.Scope != scopeOf(q.GetCluster()) {
 				return problem.New(problem.Invalid, "", "%.80q does not name a version that the %s has published", args[0], scopeOf(q.GetCluster())).
 					WithRemedy("use PACK@VERSION; %s PACK lists the versions", packCommand("catalogue"))
 			}
 			q.Pack, q.Version, ref.Scope = ref.Name, ref.Version, scopeOf(q.GetCluster())
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
 			if err := a.Confirm(yes, "Withdraw %s permanently?", ref); err != nil {
 				return err
 			}

@@ -18,46 +18,30 @@ import (
 
 func (a *app) list() *cobra.Command {
 	q := &berthv1.ListPacksRequest{}
-	cmd := a.Remote("list", "List installations", "", func(ctx context.Context, c *client.Client, _ []string) error {
+	cmd := cli.List(a.App, "list", "List installations", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.PackSummary, error) {
 		r, err := c.Packs.ListPacks(ctx, q)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, r.GetPacks(), func() error {
-			if len(r.GetPacks()) == 0 {
-				a.Printf("No packs are installed. List the available ones with: berth pack catalogue\n")
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "NAME"}, cli.NamespaceColumn, ui.Column{Title: "PACK"}, ui.Column{Title: "VERSION", Drop: 2}, ui.Column{Title: "REVISION", Drop: 3},
-				ui.Column{Title: "STATE"}, ui.Column{Title: "HEALTH"}, ui.Column{Title: "UPDATED", Drop: 1}, ui.Column{Title: "NEWER"}, ui.Column{Title: "SECURITY"})
-			for _, p := range r.GetPacks() {
-				t.Add(p.GetName(), p.GetNamespace(), p.GetPack(), p.GetVersion(), strconv.Itoa(int(p.GetRevision())),
-					ui.Status(p.GetState()), ui.Status(p.GetHealth()), ui.Ago(p.GetUpdateTime(), time.Now()), newerCell(p.GetUpdates()), securityCell(p.GetUpdates()))
-			}
-			return a.Table(t)
-		})
-	})
+		return r.GetPacks(), err
+	}, cli.Table[*berthv1.PackSummary]{
+		Empty: "No packs are installed. List the available ones with: berth pack catalogue",
+		Columns: []ui.Column{{Title: "NAME"}, cli.NamespaceColumn, {Title: "PACK"}, {Title: "VERSION", Drop: 2}, {Title: "REVISION", Drop: 3},
+			{Title: "STATE"}, {Title: "HEALTH"}, {Title: "UPDATED", Drop: 1}, {Title: "NEWER"}, {Title: "SECURITY"}},
+		Row: func(p *berthv1.PackSummary) []any {
+			return []any{p.GetName(), p.GetNamespace(), p.GetPack(), p.GetVersion(), strconv.Itoa(int(p.GetRevision())),
+				ui.Status(p.GetState()), ui.Status(p.GetHealth()), ui.Ago(p.GetUpdateTime(), time.Now()), newerCell(p.GetUpdates()), securityCell(p.GetUpdates())}
+		},
+	}.Printer(a.App))
 	cmd.Flags().BoolVar(&q.All, "all", false, "include uninstalled packs whose data is kept")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
-func (a *app) getPack(ctx context.Context, name string) (*berthv1.PackStatus, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func (a *app) getPack(ctx context.Context, c *client.Client, name string) (*berthv1.PackStatus, error) {
 	return c.Packs.GetPack(ctx, &berthv1.GetPackRequest{Name: name})
 }
 
 func (a *app) status() *cobra.Command {
-	cmd := a.Leaf("status NAME", "Show an installation's values, objects and notes", "", func(ctx context.Context, args []string) error {
-		s, err := a.getPack(ctx, args[0])
-		if err != nil {
-			return err
-		}
-		return a.Show(s, func() error { return a.printStatus(s) })
-	})
-	return a.WithOutput(cmd)
+	return cli.Query(a.App, "status NAME", "Show an installation's values, objects and notes", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.PackStatus, error) {
+		return a.getPack(ctx, c, args[0])
+	}, a.printStatus)
 }
 
 func (a *app) printStatus(s *berthv1.PackStatus) error {
@@ -93,31 +77,26 @@ func (a *app) printStatus(s *berthv1.PackStatus) error {
 }
 
 func (a *app) history() *cobra.Command {
-	cmd := a.Leaf("history NAME", "List an installation's revisions", "The latest 10 are kept.", func(ctx context.Context, args []string) error {
-		s, err := a.getPack(ctx, args[0])
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, s.GetHistory(), func() error {
-			t := ui.NewTable(ui.Column{Title: "REVISION"}, ui.Column{Title: "OPERATION"}, ui.Column{Title: "VERSION"}, ui.Column{Title: "RESULT"}, ui.Column{Title: "TIME", Drop: 3},
-				ui.Column{Title: "USER", Drop: 2}, ui.Column{Title: "SOURCE", Drop: 1, Shrink: 12}, ui.Column{Title: "NOTE", Shrink: 12})
-			for _, r := range s.GetHistory() {
-				t.Add(strconv.Itoa(int(r.GetNumber())), r.GetOperation(), r.GetVersion(), ui.Status(cmp.Or(r.GetResult(), "running")), r.GetTime(), r.GetUser(), r.GetSource(), r.GetNote())
-			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+	return cli.List(a.App, "history NAME", "List an installation's revisions", "The latest 10 are kept.", func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.PackRevision, error) {
+		s, err := a.getPack(ctx, c, args[0])
+		return s.GetHistory(), err
+	}, cli.Table[*berthv1.PackRevision]{
+		Columns: []ui.Column{{Title: "REVISION"}, {Title: "OPERATION"}, {Title: "VERSION"}, {Title: "RESULT"}, {Title: "TIME", Drop: 3},
+			{Title: "USER", Drop: 2}, {Title: "SOURCE", Drop: 1, Shrink: 12}, {Title: "NOTE", Shrink: 12}},
+		Row: func(r *berthv1.PackRevision) []any {
+			return []any{strconv.Itoa(int(r.GetNumber())), r.GetOperation(), r.GetVersion(), ui.Status(cmp.Or(r.GetResult(), "running")), r.GetTime(), r.GetUser(), r.GetSource(), r.GetNote()}
+		},
+	}.Printer(a.App))
 }
 
 func (a *app) run() *cobra.Command {
 	var yes bool
 	var member uint32
 	var cmd *cobra.Command
-	cmd = a.Leaf("run NAME [ACTION] [PARAMETER=VALUE...]", "Run an action of an installation, such as a backup",
+	cmd = a.Remote("run NAME [ACTION] [PARAMETER=VALUE...]", "Run an action of an installation, such as a backup",
 		"Without ACTION, lists the actions. Standard output is the action's own.",
-		func(ctx context.Context, args []string) error {
-			s, err := a.getPack(ctx, args[0])
+		func(ctx context.Context, c *client.Client, args []string) error {
+			s, err := a.getPack(ctx, c, args[0])
 			if err != nil {
 				return err
 			}

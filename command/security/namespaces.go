@@ -19,29 +19,19 @@ func NamespaceCommands(a *cli.App) *cobra.Command {
 		namespaceList(a), namespaceStatus(a), namespaceApply(a), namespaceDelete(a), namespaceAllowGroup(a))
 }
 
-func allNamespaces(ctx context.Context, a *cli.App) ([]*berthv1.Namespace, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func allNamespaces(ctx context.Context, a *cli.App, c *client.Client) ([]*berthv1.Namespace, error) {
 	return client.All(ctx, c.Namespaces.ListNamespaces, &berthv1.ListNamespacesRequest{}, (*berthv1.ListNamespacesResponse).GetNamespaces)
 }
 
 func namespaceList(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("list", "List namespaces", "", func(ctx context.Context, _ []string) error {
-		list, err := allNamespaces(ctx, a)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, list, func() error {
-			t := ui.NewTable(ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "DESCRIPTION", Shrink: 11})
-			for _, n := range list {
-				t.Add(n.GetName(), n.GetDescription())
-			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+	return cli.List(a, "list", "List namespaces", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Namespace, error) {
+		return allNamespaces(ctx, a, c)
+	}, cli.Table[*berthv1.Namespace]{
+		Columns: []ui.Column{{Title: "NAMESPACE"}, {Title: "DESCRIPTION", Shrink: 11}},
+		Row: func(n *berthv1.Namespace) []any {
+			return []any{n.GetName(), n.GetDescription()}
+		},
+	}.Printer(a))
 }
 
 func namespaceStatus(a *cli.App) *cobra.Command {
@@ -87,13 +77,8 @@ func namespaceStatus(a *cli.App) *cobra.Command {
 
 func namespaceApply(a *cli.App) *cobra.Command {
 	var f namespaceFlags
-	cmd := a.Leaf("apply NAME", "Create or update a namespace", "Only the settings that you specify are changed. To remove a metadata key, use -meta key=.\n"+quotaHelp, nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx := cmd.Context()
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	var cmd *cobra.Command
+	cmd = a.Remote("apply NAME", "Create or update a namespace", "Only the settings that you specify are changed. To remove a metadata key, use -meta key=.\n"+quotaHelp, func(ctx context.Context, c *client.Client, args []string) error {
 		n, err := c.Namespaces.GetNamespace(ctx, &berthv1.GetNamespaceRequest{Name: args[0]})
 		if problem.Is(err, problem.NotFound) {
 			n, err = &berthv1.Namespace{Name: args[0]}, nil
@@ -121,7 +106,7 @@ func namespaceApply(a *cli.App) *cobra.Command {
 			return err
 		}
 		return a.Report(n, "Applied namespace %s.", n.GetName())
-	}
+	})
 	cmd.Flags().StringVar(&f.description, "description", "", "`text` that describes the namespace")
 	cmd.Flags().StringArrayVar(&f.meta, "meta", nil, "metadata as `key=value`; repeatable")
 	cmd.Flags().StringSliceVar(&f.quota, "quota", nil, "limit as `resource=amount`, such as cpu=64 or gpu=16; comma-separated or repeated")

@@ -32,17 +32,13 @@ func serviceAccountCommands(a *cli.App) *cobra.Command {
 		serviceAccountIssue(a, "create NAME", "Create a service account and print its token", false),
 		serviceAccountIssue(a, "replace NAME", "Revoke a service account's token and print a new one", true),
 		memberList(a, "List the service accounts", tenancy.ServiceAccount),
-		a.Leaf("delete NAME", "Delete a service account and revoke its token", "", func(ctx context.Context, args []string) error {
-			return removeMember(ctx, a, tenancy.ServiceAccount, args[0])
+		a.Remote("delete NAME", "Delete a service account and revoke its token", "", func(ctx context.Context, c *client.Client, args []string) error {
+			return removeMember(ctx, a, c, tenancy.ServiceAccount, args[0])
 		}))
 }
 
 // members returns the current project's members of a kind, or of all kinds.
-func members(ctx context.Context, a *cli.App, kind string) (members []*berthv1.ProjectMember, _ error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func members(ctx context.Context, a *cli.App, c *client.Client, kind string) (members []*berthv1.ProjectMember, _ error) {
 	r, err := c.Projects.ListProjectMembers(ctx, &berthv1.ListProjectMembersRequest{})
 	for _, m := range r.GetMembers() {
 		if kind == "" || m.GetKind() == kind {
@@ -55,50 +51,41 @@ func members(ctx context.Context, a *cli.App, kind string) (members []*berthv1.P
 func kindText(kind string) string { return strings.ReplaceAll(kind, "_", " ") }
 
 func memberList(a *cli.App, short, kind string) *cobra.Command {
-	cmd := a.Leaf("list", short, "", func(ctx context.Context, _ []string) error {
-		members, err := members(ctx, a, kind)
-		if err != nil {
-			return err
+	return cli.List(a, "list", short, "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.ProjectMember, error) {
+		return members(ctx, a, c, kind)
+	}, func(members []*berthv1.ProjectMember) error {
+		if len(members) == 0 {
+			a.Note("Project %s has none.", currentProject(a))
+			return nil
 		}
-		return cli.ShowList(a, members, func() error {
-			if len(members) == 0 {
-				a.Note("Project %s has none.", currentProject(a))
-				return nil
+		t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ADDED BY", Drop: 1})
+		for _, m := range members {
+			status := m.GetStatus()
+			if status == "active" && m.GetExpireTime() != nil {
+				status = "expires " + m.GetExpireTime().AsTime().Local().Format(time.DateOnly)
 			}
-			t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ADDED BY", Drop: 1})
-			for _, m := range members {
-				status := m.GetStatus()
-				if status == "active" && m.GetExpireTime() != nil {
-					status = "expires " + m.GetExpireTime().AsTime().Local().Format(time.DateOnly)
-				}
-				t.Add(ui.OneLine(m.GetName()), kindText(m.GetKind()), m.GetRole(), status, ui.OneLine(m.GetAddedBy()))
-			}
-			return a.Table(t)
-		})
+			t.Add(ui.OneLine(m.GetName()), kindText(m.GetKind()), m.GetRole(), status, ui.OneLine(m.GetAddedBy()))
+		}
+		return a.Table(t)
 	})
-	return a.WithOutput(cmd)
 }
 
 func memberAdd(a *cli.App) *cobra.Command {
 	var group bool
 	q := &berthv1.SetProjectMemberRequest{}
-	cmd := a.Remote("add NAME", "Add a user or a group, or change a member's role", "", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.Query(a, "add NAME", "Add a user or a group, or change a member's role", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.SetProjectMemberResponse, error) {
 		if q.User = args[0]; group {
 			q.User, q.Group = "", args[0]
 		}
-		r, err := c.Projects.SetProjectMember(ctx, q)
-		if err != nil {
-			return err
-		}
-		return a.Show(r, func() error { printMember(a, currentProject(a), r); return nil })
-	})
+		return c.Projects.SetProjectMember(ctx, q)
+	}, func(r *berthv1.SetProjectMemberResponse) error { printMember(a, currentProject(a), r); return nil })
 	cmd.Example = "  berth project member add bob -invite\n  berth project member add auditors -group -role viewer"
 	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: owner, developer or viewer (default: the member's, or developer)")
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
 	cmd.Flags().BoolVar(&group, "group", false, "NAME is a group of users")
 	cmd.Flags().BoolVar(&q.Invite, "invite", false, "create the user if there is none of this name, or replace an invitation that was not accepted")
 	cmd.MarkFlagsMutuallyExclusive("group", "invite")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printMember(a *cli.App, project string, r *berthv1.SetProjectMemberResponse) {
@@ -116,18 +103,18 @@ func printMember(a *cli.App, project string, r *berthv1.SetProjectMemberResponse
 
 func memberRemove(a *cli.App) *cobra.Command {
 	var group bool
-	cmd := a.Leaf("remove NAME", "Remove a user or a group, and close their open streams", "Their workloads keep running.", func(ctx context.Context, args []string) error {
+	cmd := a.Remote("remove NAME", "Remove a user or a group, and close their open streams", "Their workloads keep running.", func(ctx context.Context, c *client.Client, args []string) error {
 		if group {
-			return removeMember(ctx, a, tenancy.Group, args[0])
+			return removeMember(ctx, a, c, tenancy.Group, args[0])
 		}
-		return removeMember(ctx, a, tenancy.User, strings.ToLower(args[0]))
+		return removeMember(ctx, a, c, tenancy.User, strings.ToLower(args[0]))
 	})
 	cmd.Flags().BoolVar(&group, "group", false, "NAME is a group of users")
 	return cmd
 }
 
-func removeMember(ctx context.Context, a *cli.App, kind, name string) error {
-	members, err := members(ctx, a, kind)
+func removeMember(ctx context.Context, a *cli.App, c *client.Client, kind, name string) error {
+	members, err := members(ctx, a, c, kind)
 	if err != nil {
 		return err
 	}
@@ -147,19 +134,15 @@ func removeMember(ctx context.Context, a *cli.App, kind, name string) error {
 func serviceAccountIssue(a *cli.App, use, short string, replace bool) *cobra.Command {
 	var ttl time.Duration
 	q := &berthv1.CreateServiceAccountRequest{Replace: replace}
-	cmd := a.Remote(use, short, "", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.Query(a, use, short, "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.IssuedToken, error) {
 		q.Name, q.Ttl = args[0], durationpb.New(ttl)
-		issued, err := c.Projects.CreateServiceAccount(ctx, q)
-		if err != nil {
-			return err
-		}
-		return a.Show(issued, func() error {
-			a.Note("The token of %s expires %s. It is shown only once.", issued.GetToken().GetName(), issued.GetToken().EndTime().Local().Format(expiryLayout))
-			a.Printf("%s\n", issued.GetSecret())
-			return nil
-		})
+		return c.Projects.CreateServiceAccount(ctx, q)
+	}, func(issued *berthv1.IssuedToken) error {
+		a.Note("The token of %s expires %s. It is shown only once.", issued.GetToken().GetName(), issued.GetToken().EndTime().Local().Format(expiryLayout))
+		a.Printf("%s\n", issued.GetSecret())
+		return nil
 	})
 	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: developer or viewer (default: the account's, or developer)")
 	cmd.Flags().DurationVar(&ttl, "ttl", 90*24*time.Hour, "lifetime of the token")
-	return a.WithOutput(cmd)
+	return cmd
 }

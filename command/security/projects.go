@@ -35,33 +35,25 @@ var quotaFlags = [][2]string{
 func projectCreate(a *cli.App) *cobra.Command {
 	var cmd *cobra.Command
 	q := &berthv1.CreateProjectRequest{Quota: &berthv1.Quota{}}
-	cmd = a.Leaf("create NAME", "Create a project from a template, and invite its owner",
+	cmd = cli.Query(a, "create NAME", "Create a project from a template, and invite its owner",
 		"The project gets a quota, limits, a private network with outside access, a security group and a backup policy, as far as the cluster provides them. "+
 			"Repeat the command to add the parts that were skipped. It changes no existing part, except for the amounts in its flags.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.CreateProjectResponse, error) {
 			for _, flag := range quotaFlags {
 				if !cmd.Flags().Changed(flag[0]) {
 					continue
 				}
 				one := &berthv1.Quota{}
 				if err := setQuota(one, flag[0]+"="+cmd.Flags().Lookup(flag[0]).Value.String()); err != nil {
-					return problem.New(problem.Invalid, "-"+flag[0], "%s", strings.TrimPrefix(problem.From(err).Reason, flag[0]+": "))
+					return nil, problem.New(problem.Invalid, "-"+flag[0], "%s", strings.TrimPrefix(problem.From(err).Reason, flag[0]+": "))
 				} else if proto.Size(one) == 0 {
-					return problem.New(problem.Invalid, "-"+flag[0], "the amount must be above 0")
+					return nil, problem.New(problem.Invalid, "-"+flag[0], "the amount must be above 0")
 				}
 				proto.Merge(q.GetQuota(), one)
 			}
-			c, err := a.API()
-			if err != nil {
-				return err
-			}
 			q.Name = args[0]
-			r, err := c.Projects.CreateProject(ctx, q)
-			if err != nil {
-				return err
-			}
-			return a.Show(r, func() error { printCreatedProject(a, r); return nil })
-		})
+			return c.Projects.CreateProject(ctx, q)
+		}, func(r *berthv1.CreateProjectResponse) error { printCreatedProject(a, r); return nil })
 	cmd.Example = "  berth project create shop -owner alice -cpu 64 -memory 256GiB -storage 2TiB"
 	cmd.Flags().StringVar(&q.Owner, "owner", "", "`user` who owns the project; a new one is invited")
 	cmd.Flags().StringVar(&q.OwnerGroup, "owner-group", "", "`group` of users that owns the project")
@@ -72,7 +64,7 @@ func projectCreate(a *cli.App) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
 	cmd.MarkFlagsMutuallyExclusive("owner", "owner-group")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printCreatedProject(a *cli.App, r *berthv1.CreateProjectResponse) {
@@ -109,8 +101,8 @@ func printCreatedProject(a *cli.App, r *berthv1.CreateProjectResponse) {
 }
 
 func projectList(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("list", "List the projects that you can see", "", func(ctx context.Context, _ []string) error {
-		list, err := allNamespaces(ctx, a)
+	cmd := a.Remote("list", "List the projects that you can see", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		list, err := allNamespaces(ctx, a, c)
 		if err != nil {
 			return err
 		}

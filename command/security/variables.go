@@ -26,21 +26,16 @@ func VarCommands(a *cli.App) *cobra.Command {
 
 func varList(a *cli.App) *cobra.Command {
 	var prefix string
-	cmd := a.Remote("list", "List variables", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := client.All(ctx, c.Variables.ListVariables, &berthv1.ListVariablesRequest{Prefix: prefix}, (*berthv1.ListVariablesResponse).GetVariables)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, list, func() error {
-			t := ui.NewTable(ui.Column{Title: "VARIABLE", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "KEYS", Shrink: 10}, ui.Column{Title: "CHANGED", Drop: 1})
-			for _, v := range list {
-				t.Add(v.GetName(), v.GetNamespace(), strings.Join(cli.SortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime(), time.Now()))
-			}
-			return a.Table(t)
-		})
-	})
+	cmd := cli.List(a, "list", "List variables", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Variable, error) {
+		return client.All(ctx, c.Variables.ListVariables, &berthv1.ListVariablesRequest{Prefix: prefix}, (*berthv1.ListVariablesResponse).GetVariables)
+	}, cli.Table[*berthv1.Variable]{
+		Columns: []ui.Column{{Title: "VARIABLE", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "KEYS", Shrink: 10}, {Title: "CHANGED", Drop: 1}},
+		Row: func(v *berthv1.Variable) []any {
+			return []any{v.GetName(), v.GetNamespace(), strings.Join(cli.SortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime(), time.Now())}
+		},
+	}.Printer(a))
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func varGet(a *cli.App) *cobra.Command {
@@ -73,30 +68,27 @@ func varGet(a *cli.App) *cobra.Command {
 func varPut(a *cli.App) *cobra.Command {
 	var check checkRevision
 	var force bool
-	cmd := a.Leaf("put NAME KEY=VALUE...", "Create or replace a variable",
-		"Replaces all keys of the variable. KEY=@FILE reads a value from a file, and KEY=@- from standard input.", nil)
+	var cmd *cobra.Command
+	cmd = a.Remote("put NAME KEY=VALUE...", "Create or replace a variable",
+		"Replaces all keys of the variable. KEY=@FILE reads a value from a file, and KEY=@- from standard input.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			items, err := parseItems(a, args[1:])
+			if err != nil {
+				return err
+			}
+			v, err := c.Variables.SetVariable(ctx, &berthv1.SetVariableRequest{
+				Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.isSet(cmd), CheckRevision: check.revision, Force: force,
+			})
+			if err != nil {
+				return err
+			}
+			return a.Report(v, "Wrote variable %s (revision %d).", v.GetName(), v.GetModifyRevision())
+		})
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) < 2 {
 			return cli.UsageError(cmd, "missing argument %s", []string{"NAME", "KEY=VALUE"}[len(args)])
 		}
 		return nil
-	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		items, err := parseItems(a, args[1:])
-		if err != nil {
-			return err
-		}
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		v, err := c.Variables.SetVariable(cmd.Context(), &berthv1.SetVariableRequest{
-			Variable: &berthv1.Variable{Namespace: c.Namespace(), Name: args[0], Items: items}, Check: check.isSet(cmd), CheckRevision: check.revision, Force: force,
-		})
-		if err != nil {
-			return err
-		}
-		return a.Report(v, "Wrote variable %s (revision %d).", v.GetName(), v.GetModifyRevision())
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "also replace the password of a backup target, whose backups then cannot be read")
 	check.register(cmd)
@@ -135,19 +127,15 @@ func readValue(a *cli.App, file string) ([]byte, error) {
 func varDelete(a *cli.App) *cobra.Command {
 	var check checkRevision
 	var force bool
-	cmd := a.Leaf("delete NAME", "Delete a variable", "Refuses a variable that a job or a resource uses.", nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+	var cmd *cobra.Command
+	cmd = a.Remote("delete NAME", "Delete a variable", "Refuses a variable that a job or a resource uses.", func(ctx context.Context, c *client.Client, args []string) error {
 		q := &berthv1.DeleteVariableRequest{Name: args[0], Check: check.isSet(cmd), CheckRevision: check.revision, IfUnused: !force, Force: force}
-		if _, err := c.Variables.DeleteVariable(cmd.Context(), q); err != nil {
+		if _, err := c.Variables.DeleteVariable(ctx, q); err != nil {
 			return err
 		}
 		a.Printf("Deleted variable %s.\n", args[0])
 		return nil
-	}
+	})
 	cmd.Flags().BoolVar(&force, "force", false, "delete the variable even if it is in use")
 	check.register(cmd)
 	return cmd

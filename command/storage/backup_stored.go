@@ -122,24 +122,20 @@ func VerifyBackupTarget(ctx context.Context, a *cli.App, c *client.Client, targe
 // BackupAdopt returns `berth backup adopt`.
 func BackupAdopt(a *cli.App) *cobra.Command {
 	q := &berthv1.AdoptBackupsRequest{}
-	cmd := a.Remote("adopt [OWNER]", "Transfer the backups of another cluster or of a deleted namespace to a namespace",
+	cmd := cli.List(a, "adopt [OWNER]", "Transfer the backups of another cluster or of a deleted namespace to a namespace",
 		"A namespace can restore only its own backups. This adds those of a namesake, for volumes and VMs. `berth backup list` shows the owners. OWNER may be omitted if there is only one. "+
 			"With -n '*' and the ID of a cluster as OWNER, every namespace adopts its namesake's backups from that cluster.",
-		func(ctx context.Context, c *client.Client, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.StoredBackup, error) {
 			if len(args) > 0 {
 				q.Owner = args[0]
 			}
-			adopted, err := adoptBackups(ctx, a, c, q)
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a, adopted, func() error {
-				a.Printf("Adopted %s.\n", ui.Count(len(adopted), "backup"))
-				return a.Table(storedBackupTable(adopted))
-			})
+			return adoptBackups(ctx, a, c, q)
+		}, func(adopted []*berthv1.StoredBackup) error {
+			a.Printf("Adopted %s.\n", ui.Count(len(adopted), "backup"))
+			return a.Table(storedBackupTable(adopted))
 		})
 	cmd.Flags().StringVar(&q.Target, "target", "default", "backup_target `resource`")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 // adoptBackups adopts an owner's backups in the client's namespace, or for "*" in each namespace that has some.

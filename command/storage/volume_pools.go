@@ -92,40 +92,36 @@ func optionalMiB(n uint64) string {
 }
 
 func volumePools(a *cli.App) *cobra.Command {
-	cmd := a.Remote("pools [NAME]", "List storage pools with their capacity, usage and health", "", func(ctx context.Context, c *client.Client, args []string) error {
+	return cli.List(a, "pools [NAME]", "List storage pools with their capacity, usage and health", "", func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.PoolUsage, error) {
 		r, err := c.Volumes.ListPools(ctx, &berthv1.ListPoolsRequest{Name: strings.Join(args, "")})
-		if err != nil {
-			return err
+		return r.GetPools(), err
+	}, func(pools []*berthv1.PoolUsage) error {
+		if len(pools) == 0 {
+			a.Note("No storage pools found. Each node has the pool local; declare others with berth apply.")
+			return nil
 		}
-		return cli.ShowList(a, r.GetPools(), func() error {
-			if len(r.GetPools()) == 0 {
-				a.Note("No storage pools found. Each node has the pool local; declare others with berth apply.")
-				return nil
+		t := ui.NewTable(ui.Column{Title: "POOL"}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "CAPACITY", Right: true},
+			ui.Column{Title: "USED", Right: true}, ui.Column{Title: "PROVISIONED", Right: true}, ui.Column{Title: "STATUS", Shrink: 12})
+		for _, p := range pools {
+			status := "ready"
+			if p.GetNodes() == 0 || p.GetProblem() != "" {
+				status = ui.OneLine(cmp.Or(p.GetProblem(), "no node can use it"))
+			} else if p.GetWarning() != "" {
+				status = "degraded: " + ui.OneLine(p.GetWarning())
 			}
-			t := ui.NewTable(ui.Column{Title: "POOL"}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "CAPACITY", Right: true},
-				ui.Column{Title: "USED", Right: true}, ui.Column{Title: "PROVISIONED", Right: true}, ui.Column{Title: "STATUS", Shrink: 12})
-			for _, p := range r.GetPools() {
-				status := "ready"
-				if p.GetNodes() == 0 || p.GetProblem() != "" {
-					status = ui.OneLine(cmp.Or(p.GetProblem(), "no node can use it"))
-				} else if p.GetWarning() != "" {
-					status = "degraded: " + ui.OneLine(p.GetWarning())
-				}
-				t.Add(p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
-					optionalMiB(p.GetProvisionedMib()), status)
+			t.Add(p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
+				optionalMiB(p.GetProvisionedMib()), status)
+		}
+		err := a.Table(t)
+		for _, p := range pools {
+			if ids := p.GetUnknownIds(); len(ids) > 0 {
+				a.Printf("\nPool %s holds data that the cluster has no record of, and keeps it: %s\n",
+					strings.TrimSuffix(p.GetName()+" on "+p.GetNodeName(), " on "), ui.OneLine(strings.Join(ids, ", ")))
+				a.Printf("Use it again with: berth volume create -pool %s -adopt ID NAME\n", p.GetName())
 			}
-			err := a.Table(t)
-			for _, p := range r.GetPools() {
-				if ids := p.GetUnknownIds(); len(ids) > 0 {
-					a.Printf("\nPool %s holds data that the cluster has no record of, and keeps it: %s\n",
-						strings.TrimSuffix(p.GetName()+" on "+p.GetNodeName(), " on "), ui.OneLine(strings.Join(ids, ", ")))
-					a.Printf("Use it again with: berth volume create -pool %s -adopt ID NAME\n", p.GetName())
-				}
-			}
-			return err
-		})
+		}
+		return err
 	})
-	return a.WithOutput(cmd)
 }
 
 // printPoolVolume prints the lines of `volume status` that only a volume in a pool has.

@@ -101,11 +101,7 @@ func VolumePlace(v *berthv1.Volume) string {
 }
 
 // changeVolume edits the settings of a volume in a pool, moves it if node is set, and prints the result.
-func changeVolume(ctx context.Context, a *cli.App, name, node string, edit func(*berthv1.VolumeSpec) error) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func changeVolume(ctx context.Context, a *cli.App, c *client.Client, name, node string, edit func(*berthv1.VolumeSpec) error) error {
 	before, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: name})
 	if err != nil {
 		return err
@@ -126,17 +122,17 @@ func changeVolume(ctx context.Context, a *cli.App, name, node string, edit func(
 func volumeUpdate(a *cli.App) *cobra.Command {
 	var f volumeFlags
 	var cmd *cobra.Command
-	cmd = a.Leaf("update NAME", "Change the size, limits or schedules of a volume in a pool", "Only the settings that you specify are changed. The volume may be in use.",
-		func(ctx context.Context, args []string) error {
-			return changeVolume(ctx, a, args[0], "", func(spec *berthv1.VolumeSpec) error { return f.apply(cmd, spec) })
+	cmd = a.Remote("update NAME", "Change the size, limits or schedules of a volume in a pool", "Only the settings that you specify are changed. The volume may be in use.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			return changeVolume(ctx, a, c, args[0], "", func(spec *berthv1.VolumeSpec) error { return f.apply(cmd, spec) })
 		})
 	f.register(cmd)
 	return a.WithOutput(cmd)
 }
 
 func volumeResize(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("resize NAME SIZE", "Grow a volume in a pool", "The volume may be in use. It cannot shrink.", func(ctx context.Context, args []string) error {
-		return changeVolume(ctx, a, args[0], "", func(spec *berthv1.VolumeSpec) (err error) {
+	cmd := a.Remote("resize NAME SIZE", "Grow a volume in a pool", "The volume may be in use. It cannot shrink.", func(ctx context.Context, c *client.Client, args []string) error {
+		return changeVolume(ctx, a, c, args[0], "", func(spec *berthv1.VolumeSpec) (err error) {
 			if spec.SizeMib, err = ParseMiB("SIZE", args[1]); err == nil && spec.GetSizeMib() == 0 {
 				err = problem.New(problem.Invalid, "SIZE", "a volume cannot shrink")
 			}
@@ -149,13 +145,13 @@ func volumeResize(a *cli.App) *cobra.Command {
 func volumeMove(a *cli.App) *cobra.Command {
 	var pool, node string
 	var cmd *cobra.Command
-	cmd = a.Leaf("move NAME", "Move a volume to another pool or node",
+	cmd = a.Remote("move NAME", "Move a volume to another pool or node",
 		"The volume must be unused or the disk of a running VM. Its snapshots move with it. A VM is migrated live if its disk changes nodes. The old copy is kept until the new one is complete.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if pool+node == "" {
 				return cli.UsageError(cmd, "specify -pool, -node or both")
 			}
-			return changeVolume(ctx, a, args[0], node, func(spec *berthv1.VolumeSpec) error { spec.Pool = cmp.Or(pool, spec.GetPool()); return nil })
+			return changeVolume(ctx, a, c, args[0], node, func(spec *berthv1.VolumeSpec) error { spec.Pool = cmp.Or(pool, spec.GetPool()); return nil })
 		})
 	cmd.Flags().StringVar(&pool, "pool", "", "`name` of the new storage pool")
 	cmd.Flags().StringVar(&node, "node", "", "name or ID of the new `node`, for a local pool")

@@ -77,21 +77,17 @@ func volumeCreate(a *cli.App) *cobra.Command {
 
 func volumeList(a *cli.App) *cobra.Command {
 	var prefix string
-	cmd := a.Remote("list", "List named volumes and host volumes", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := client.All(ctx, c.Volumes.ListVolumes, &berthv1.ListVolumesRequest{Prefix: prefix}, (*berthv1.ListVolumesResponse).GetVolumes)
-		if err != nil {
-			return err
+	cmd := cli.List(a, "list", "List named volumes and host volumes", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Volume, error) {
+		return client.All(ctx, c.Volumes.ListVolumes, &berthv1.ListVolumesRequest{Prefix: prefix}, (*berthv1.ListVolumesResponse).GetVolumes)
+	}, func(list []*berthv1.Volume) error {
+		if len(list) == 0 {
+			a.Note("No volumes found. Create one with: berth volume create NAME")
+			return nil
 		}
-		return cli.ShowList(a, list, func() error {
-			if len(list) == 0 {
-				a.Note("No volumes found. Create one with: berth volume create NAME")
-				return nil
-			}
-			return printVolumes(a, list)
-		})
+		return printVolumes(a, list)
 	})
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 // printVolumes prints a table, which has columns for pools only if a volume is in one.
@@ -133,15 +129,11 @@ func printVolumes(a *cli.App, list []*berthv1.Volume) error {
 
 func volumeStatus(a *cli.App) *cobra.Command {
 	var node string
-	cmd := a.Remote("status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, c *client.Client, args []string) error {
-		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: node})
-		if err != nil {
-			return err
-		}
-		return a.Show(v, func() error { return printVolume(a, v) })
-	})
+	cmd := cli.Query(a, "status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.Volume, error) {
+		return c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: node})
+	}, func(v *berthv1.Volume) error { return printVolume(a, v) })
 	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printVolume(a *cli.App, v *berthv1.Volume) error {

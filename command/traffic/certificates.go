@@ -24,8 +24,8 @@ func CertificateCommands(a *cli.App) *cobra.Command {
 }
 
 func certificateList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list", "List certificates with their expiry and problems", "With -json, prints the load balancers that have certificates.", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := cli.Collect(func(token string) (page []*berthv1.Resource, _ string, _ error) {
+	return cli.List(a, "list", "List certificates with their expiry and problems", "With -json, prints the load balancers that have certificates.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Resource, error) {
+		return cli.Collect(func(token string) (page []*berthv1.Resource, _ string, _ error) {
 			resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: traffickind.LoadBalancer.Name, PageToken: token})
 			for _, r := range resp.GetResources() {
 				if len(traffickind.LoadBalancerStatus(r).GetCertificates()) > 0 {
@@ -34,12 +34,7 @@ func certificateList(a *cli.App) *cobra.Command {
 			}
 			return page, resp.GetNextPageToken(), err
 		})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, list, func() error { return printCertificates(a, list) })
-	})
-	return a.WithOutput(cmd)
+	}, func(list []*berthv1.Resource) error { return printCertificates(a, list) })
 }
 
 func printCertificates(a *cli.App, balancers []*berthv1.Resource) error {

@@ -17,11 +17,7 @@ import (
 )
 
 // ShowLoadBalancer prints a load balancer's addresses, replicas, certificates and routes.
-func ShowLoadBalancer(ctx context.Context, a *cli.App, r *berthv1.Resource, state string) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func ShowLoadBalancer(ctx context.Context, a *cli.App, c *client.Client, r *berthv1.Resource, state string) error {
 	spec, status := traffickind.LoadBalancer.Spec(r), traffickind.LoadBalancerStatus(r)
 	a.Printf("%s  %s\n", a.Paint(ui.Bold, r.AsOwner()), a.Status(state))
 	field := func(name string, values ...string) {

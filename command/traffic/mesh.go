@@ -56,38 +56,29 @@ func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) error {
 }
 
 func meshBundle(a *cli.App) *cobra.Command {
-	cmd := a.Remote("bundle", "Print the certificates that verify X.509 workload identities", "With -json, also prints the trust domain.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
-			bundle, err := c.Mesh.GetTrustBundle(ctx, &berthv1.GetTrustBundleRequest{})
-			if err != nil {
-				return err
-			}
-			return a.Show(bundle, func() error {
-				a.Printf("%s", bundle.GetCertificates())
-				return nil
-			})
+	return cli.Query(a, "bundle", "Print the certificates that verify X.509 workload identities", "With -json, also prints the trust domain.",
+		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.TrustBundle, error) {
+			return c.Mesh.GetTrustBundle(ctx, &berthv1.GetTrustBundleRequest{})
+		}, func(bundle *berthv1.TrustBundle) error {
+			a.Printf("%s", bundle.GetCertificates())
+			return nil
 		})
-	return a.WithOutput(cmd)
 }
 
 func meshRotate(a *cli.App) *cobra.Command {
 	var revoke bool
-	cmd := a.Remote("rotate", "Replace the CA of X.509 workload identities",
+	cmd := cli.Query(a, "rotate", "Replace the CA of X.509 workload identities",
 		"Tasks and sidecars keep running and receive new certificates. The previous CA stays in the bundle for 24 hours.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
-			bundle, err := c.Mesh.RotateTrustBundle(ctx, &berthv1.RotateTrustBundleRequest{Revoke: revoke})
-			if err != nil {
-				return err
+		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.TrustBundle, error) {
+			return c.Mesh.RotateTrustBundle(ctx, &berthv1.RotateTrustBundleRequest{Revoke: revoke})
+		}, func(bundle *berthv1.TrustBundle) error {
+			if until := bundle.GetPreviousUntil(); until != nil {
+				a.Printf("Rotated the CA. The previous one is trusted until %s.\n", until.AsTime().UTC().Format(time.RFC3339))
+			} else {
+				a.Printf("Rotated the CA, and revoked the previous one.\n")
 			}
-			return a.Show(bundle, func() error {
-				if until := bundle.GetPreviousUntil(); until != nil {
-					a.Printf("Rotated the CA. The previous one is trusted until %s.\n", until.AsTime().UTC().Format(time.RFC3339))
-				} else {
-					a.Printf("Rotated the CA, and revoked the previous one.\n")
-				}
-				return nil
-			})
+			return nil
 		})
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "stop trusting the previous CA immediately; new connections fail until both sides have their new certificates")
-	return a.WithOutput(cmd)
+	return cmd
 }

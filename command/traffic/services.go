@@ -50,17 +50,13 @@ func serviceList(a *cli.App) *cobra.Command {
 func serviceInfo(a *cli.App) *cobra.Command {
 	var tag string
 	var ready bool
-	cmd := a.Remote("status SERVICE", "Show the instances of a service", "", func(ctx context.Context, c *client.Client, args []string) error {
-		s, err := c.Services.GetService(ctx, &berthv1.GetServiceRequest{Service: args[0], Tag: tag, Ready: ready})
-		if err != nil {
-			return err
-		}
-		return a.Show(s, func() error { return printService(a, s) })
-	})
+	cmd := cli.Query(a, "status SERVICE", "Show the instances of a service", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.GetServiceResponse, error) {
+		return c.Services.GetService(ctx, &berthv1.GetServiceRequest{Service: args[0], Tag: tag, Ready: ready})
+	}, func(s *berthv1.GetServiceResponse) error { return printService(a, s) })
 	cmd.Flags().StringVar(&tag, "tag", "", "show only instances with this `tag`")
 	cmd.Flags().BoolVar(&ready, "ready", false, "show only ready instances")
 	cmd.ValidArgsFunction = completeServices(a)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printService(a *cli.App, s *berthv1.GetServiceResponse) error {

@@ -93,14 +93,10 @@ func vmClone(a *cli.App) *cobra.Command {
 
 func vmRecover(a *cli.App) *cobra.Command {
 	var f restoreFlags
-	cmd := a.Leaf("recover NAME", "Recover a deleted VM from the recycle bin or from a backup",
+	cmd := a.Remote("recover NAME", "Recover a deleted VM from the recycle bin or from a backup",
 		"If the VM's host is lost, first delete the VM, and have an operator remove the host. For the VM of a job, use berth recycle restore or berth backup restore -job.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			if err := f.check(); err != nil {
-				return err
-			}
-			c, err := a.API()
-			if err != nil {
 				return err
 			}
 			if vm, err := GetVM(ctx, c, args[0]); err == nil && vm.GetKind() != "job" { // RestoreVM reports other faults

@@ -227,5 +227,5 @@ func runClone(ctx context.Context, a *cli.App, c *client.Client, from *berthv1.C
 		return a.Show(r, nil)
 	}
 	a.Warn(r.GetWarnings())
-	return follow.Follow(ctx, a, clone, r, w)
+	return follow.Follow(ctx, a, c, clone, r, w)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -35,9 +36,9 @@ const setLoginHelp = "The VM must run qemu-guest-agent, and USER must exist in i
 func AllocSetLogin(a *cli.App) *cobra.Command {
 	var f loginFlags
 	var task string
-	cmd := a.Leaf("set-login ALLOC USER", "Set a user's password or SSH keys in a VM", setLoginHelp,
-		func(ctx context.Context, args []string) error {
-			return setLogin(ctx, a, &f, &berthv1.SetGuestLoginRequest{AllocId: args[0], Task: task, User: args[1]})
+	cmd := a.Remote("set-login ALLOC USER", "Set a user's password or SSH keys in a VM", setLoginHelp,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			return setLogin(ctx, a, c, &f, &berthv1.SetGuestLoginRequest{AllocId: args[0], Task: task, User: args[1]})
 		})
 	cmd.Example = "  berth alloc set-login -password 8f3a admin\n  berth alloc set-login -ssh-key-file ~/.ssh/id_ed25519.pub -replace-keys 8f3a admin"
 	f.register(cmd)
@@ -47,13 +48,9 @@ func AllocSetLogin(a *cli.App) *cobra.Command {
 }
 
 // setLogin completes a request from the flags, and sends it.
-func setLogin(ctx context.Context, a *cli.App, f *loginFlags, q *berthv1.SetGuestLoginRequest) error {
+func setLogin(ctx context.Context, a *cli.App, c *client.Client, f *loginFlags, q *berthv1.SetGuestLoginRequest) (err error) {
 	if !f.password && !f.replaceKeys && len(f.keyFiles)+len(q.GetSshKeys()) == 0 {
 		return problem.New(problem.Invalid, "", "nothing to change").WithRemedy("specify -password or -ssh-key-file")
-	}
-	c, err := a.API()
-	if err != nil {
-		return err
 	}
 	q.ReplaceKeys = f.replaceKeys
 	for _, file := range f.keyFiles {

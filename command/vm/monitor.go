@@ -55,15 +55,11 @@ func AllocControls(a *cli.App) []*cobra.Command {
 // AllocScreenshot returns `berth alloc screenshot`.
 func AllocScreenshot(a *cli.App) *cobra.Command {
 	var file string
-	cmd := a.Leaf("screenshot ALLOC [TASK]", "Save a screenshot of a VM's display",
+	cmd := a.Remote("screenshot ALLOC [TASK]", "Save a screenshot of a VM's display",
 		"Writes a PNG file. With -o -, writes the image to standard output.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if file == "-" && a.Term.Out {
 				return problem.New(problem.Invalid, "-o", "refusing to write an image to a terminal").WithRemedy("specify a file")
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			req := &berthv1.ScreenshotAllocRequest{AllocId: args[0]}
 			if len(args) > 1 {
@@ -119,17 +115,14 @@ func allocSnapshotCreate(a *cli.App) *cobra.Command {
 
 func allocSnapshotList(a *cli.App) *cobra.Command {
 	var task string
-	cmd := a.Remote("list ALLOC", "List the snapshots of a VM", "",
-		func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.List(a, "list ALLOC", "List the snapshots of a VM", "",
+		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.AllocSnapshot, error) {
 			r, err := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: args[0], Task: task})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a, r.GetSnapshots(), func() error { return printSnapshots(a, r.GetSnapshots()) })
-		})
+			return r.GetSnapshots(), err
+		}, func(snapshots []*berthv1.AllocSnapshot) error { return printSnapshots(a, snapshots) })
 	cli.RegisterTask(cmd, &task, "the only task")
 	cmd.ValidArgsFunction = a.CompleteAllocs
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) error {

@@ -90,7 +90,7 @@ func vmSetLogin(a *cli.App) *cobra.Command {
 				}
 				q.SshKeys = append(q.SshKeys, key)
 			}
-			return setLogin(ctx, a, &f, q)
+			return setLogin(ctx, a, c, &f, q)
 		})
 	cmd.Example = "  berth vm set-login -password db debian\n  berth vm set-login -ssh-key alice -replace-keys db debian"
 	f.register(cmd)

@@ -94,7 +94,7 @@ func restoreAsJob(ctx context.Context, a *cli.App, c *client.Client, ref *berthv
 	}
 	a.Warn(r.GetWarnings())
 	a.Printf("Restoring %s from backup %s.\n", b.Instance().Instance(), b.GetId())
-	return follow.Follow(ctx, a, job, r, w)
+	return follow.Follow(ctx, a, c, job, r, w)
 }
 
 // stoppedJobOf returns the job that a backup is restored into, or nil if it no longer exists.

@@ -6,35 +6,32 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) caStatus() *cobra.Command {
-	cmd := a.ClusterLeaf("status", "Show the CA and the progress of its rotation", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
-		ca, err := c.GetCA(ctx, &berthv1.GetCARequest{})
-		if err != nil {
-			return err
+	return cli.Query(a.App, "status", "Show the CA and the progress of its rotation", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.CAStatus, error) {
+		return c.Cluster.GetCA(ctx, &berthv1.GetCARequest{})
+	}, func(ca *berthv1.CAStatus) error {
+		a.Printf("Fingerprint  %s\nExpires      %s\n", ca.GetFingerprint(), formatExpiry(ca.GetExpireTime()))
+		for _, s := range ca.GetRevokedServers() {
+			a.Printf("Revoked      server %s (%s)\n", s.GetName(), ui.ShortID(s.GetId()))
 		}
-		return a.Show(ca, func() error {
-			a.Printf("Fingerprint  %s\nExpires      %s\n", ca.GetFingerprint(), formatExpiry(ca.GetExpireTime()))
-			for _, s := range ca.GetRevokedServers() {
-				a.Printf("Revoked      server %s (%s)\n", s.GetName(), ui.ShortID(s.GetId()))
-			}
-			if pending := ca.GetPendingNodes(); len(pending) > 0 {
-				a.Printf("Rotation     waiting for %s: %s\n", ui.Count(len(pending), "node"), strings.Join(pending, ", "))
-			} else if ca.GetRotating() {
-				a.Printf("Rotation     all nodes have renewed; finish with: berth cluster ca rotate -finish\n")
-			}
-			return nil
-		})
+		if pending := ca.GetPendingNodes(); len(pending) > 0 {
+			a.Printf("Rotation     waiting for %s: %s\n", ui.Count(len(pending), "node"), strings.Join(pending, ", "))
+		} else if ca.GetRotating() {
+			a.Printf("Rotation     all nodes have renewed; finish with: berth cluster ca rotate -finish\n")
+		}
+		return nil
 	})
-	return a.WithOutput(cmd)
 }
 
 func (a *app) caExport() *cobra.Command {
-	return a.ClusterLeaf("export", "Print the CA certificates in PEM format", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
-		ca, err := c.GetCA(ctx, &berthv1.GetCARequest{})
+	return a.Remote("export", "Print the CA certificates in PEM format", "", func(ctx context.Context, c *client.Client, _ []string) error {
+		ca, err := c.Cluster.GetCA(ctx, &berthv1.GetCARequest{})
 		a.Printf("%s", ca.GetPem())
 		return err
 	})
@@ -42,10 +39,10 @@ func (a *app) caExport() *cobra.Command {
 
 func (a *app) caRotate() *cobra.Command {
 	req := &berthv1.RotateCARequest{}
-	cmd := a.ClusterLeaf("rotate", "Replace the CA",
+	cmd := a.Remote("rotate", "Replace the CA",
 		"Creates a new CA. Servers and connected nodes switch to it within seconds. The previous CA stays trusted until you run the command again with -finish.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
-			ca, err := c.RotateCA(ctx, req)
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			ca, err := c.Cluster.RotateCA(ctx, req)
 			switch {
 			case err != nil:
 			case ca.GetRotating():

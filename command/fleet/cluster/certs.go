@@ -6,26 +6,22 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) certList() *cobra.Command {
-	cmd := a.ClusterLeaf("list", "List node certificates", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
-		r, err := c.ListCertificates(ctx, &berthv1.ListCertificatesRequest{})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, r.GetCertificates(), func() error {
-			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "CA", Drop: 1})
-			for _, cert := range r.GetCertificates() {
-				t.Add(ui.ShortID(cert.GetNodeId()), cert.GetNodeName(), ui.Status(certStatus(cert)), formatExpiry(cert.GetExpireTime()), cert.GetCa()[:min(8, len(cert.GetCa()))])
-			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+	return cli.List(a.App, "list", "List node certificates", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.NodeCertificate, error) {
+		r, err := c.Cluster.ListCertificates(ctx, &berthv1.ListCertificatesRequest{})
+		return r.GetCertificates(), err
+	}, cli.Table[*berthv1.NodeCertificate]{
+		Columns: []ui.Column{{Title: "ID"}, {Title: "NODE", Shrink: 8}, {Title: "STATUS"}, {Title: "EXPIRES"}, {Title: "CA", Drop: 1}},
+		Row: func(cert *berthv1.NodeCertificate) []any {
+			return []any{ui.ShortID(cert.GetNodeId()), cert.GetNodeName(), ui.Status(certStatus(cert)), formatExpiry(cert.GetExpireTime()), cert.GetCa()[:min(8, len(cert.GetCa()))]}
+		},
+	}.Printer(a.App))
 }
 
 func certStatus(cert *berthv1.NodeCertificate) string {
@@ -42,13 +38,13 @@ func certStatus(cert *berthv1.NodeCertificate) string {
 
 func (a *app) certRevoke() *cobra.Command {
 	var yes bool
-	cmd := a.ClusterLeaf("revoke NODE", "Revoke a node's certificate",
+	cmd := a.Remote("revoke NODE", "Revoke a node's certificate",
 		"Disconnects the node immediately. The node goes down and its allocations are handled as after any node failure.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := a.Confirm(yes, "Revoke the certificate of node %s and disconnect it?", args[0]); err != nil {
 				return err
 			}
-			cert, err := c.RevokeCertificate(ctx, &berthv1.RevokeCertificateRequest{Node: args[0]})
+			cert, err := c.Cluster.RevokeCertificate(ctx, &berthv1.RevokeCertificateRequest{Node: args[0]})
 			if err != nil {
 				return err
 			}

@@ -20,26 +20,22 @@ func MemberCommands(core *cli.App) []*cobra.Command {
 }
 
 func (a *app) serverList() *cobra.Command {
-	cmd := a.Remote("list", "List the servers", "", func(ctx context.Context, c *client.Client, _ []string) error {
+	cmd := cli.List(a.App, "list", "List the servers", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Member, error) {
 		r, err := c.Status.GetMembers(ctx, &berthv1.GetMembersRequest{})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, r.GetMembers(), func() error {
-			t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATE"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "AUTH", Drop: 1}, ui.Column{Title: "GRPC", Drop: 2},
-				ui.Column{Title: "HTTP", Drop: 5}, ui.Column{Title: "RAFT", Drop: 4}, ui.Column{Title: "GOSSIP", Drop: 6}, ui.Column{Title: "VERSION", Drop: 3}, ui.Column{Title: "REGION", Drop: 7})
-			for _, m := range r.GetMembers() {
-				role := ui.Cell{Text: "follower"}
-				if m.GetLeader() {
-					role = ui.Cell{Text: "leader", Style: ui.Bold}
-				}
-				t.Add(cmp.Or(m.GetName(), ui.ShortID(m.GetId())), ui.Status(m.GetState()), role, m.GetAuthMode(), m.GetGrpcAddress(), m.GetHttpAddress(), m.GetRaftAddress(), m.GetGossipAddress(), m.GetVersion(), m.GetRegion())
+		return r.GetMembers(), err
+	}, cli.Table[*berthv1.Member]{
+		Columns: []ui.Column{{Title: "NAME", Shrink: 8}, {Title: "STATE"}, {Title: "ROLE"}, {Title: "AUTH", Drop: 1}, {Title: "GRPC", Drop: 2},
+			{Title: "HTTP", Drop: 5}, {Title: "RAFT", Drop: 4}, {Title: "GOSSIP", Drop: 6}, {Title: "VERSION", Drop: 3}, {Title: "REGION", Drop: 7}},
+		Row: func(m *berthv1.Member) []any {
+			role := ui.Cell{Text: "follower"}
+			if m.GetLeader() {
+				role = ui.Cell{Text: "leader", Style: ui.Bold}
 			}
-			return a.Table(t)
-		})
-	})
+			return []any{cmp.Or(m.GetName(), ui.ShortID(m.GetId())), ui.Status(m.GetState()), role, m.GetAuthMode(), m.GetGrpcAddress(), m.GetHttpAddress(), m.GetRaftAddress(), m.GetGossipAddress(), m.GetVersion(), m.GetRegion()}
+		},
+	}.Printer(a.App))
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) serverJoin() *cobra.Command {
@@ -73,14 +69,14 @@ func (a *app) serverLeave() *cobra.Command {
 
 func (a *app) serverForget() *cobra.Command {
 	var yes bool
-	cmd := a.ClusterLeaf("forget SERVER", "Remove a dead server from the cluster",
+	cmd := a.Remote("forget SERVER", "Remove a dead server from the cluster",
 		"Removes the server from the Raft configuration and from the list of members, so that key rotations, maintenance and remediation no longer wait for it. "+
 			"The server can still return; to prevent that, use `berth server revoke`. SERVER is a name, an ID or a unique ID prefix.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := a.Confirm(yes, "Remove the dead server %s from the cluster?", args[0]); err != nil {
 				return err
 			}
-			server, err := c.ForgetServer(ctx, &berthv1.ForgetServerRequest{Server: args[0]})
+			server, err := c.Cluster.ForgetServer(ctx, &berthv1.ForgetServerRequest{Server: args[0]})
 			if err != nil {
 				return err
 			}
@@ -94,14 +90,14 @@ func (a *app) serverForget() *cobra.Command {
 
 func (a *app) serverRevoke() *cobra.Command {
 	var yes bool
-	cmd := a.ClusterLeaf("revoke SERVER", "Expel a server and replace the keys that it holds",
+	cmd := a.Remote("revoke SERVER", "Expel a server and replace the keys that it holds",
 		"Removes the server, even if it is running, refuses its connections, and rotates the cluster secret like `berth cluster secret rotate`. "+
 			"SERVER is a name, an ID or a unique ID prefix.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := a.Confirm(yes, "Permanently revoke server %s and rotate the cluster secret?", args[0]); err != nil {
 				return err
 			}
-			r, err := c.RevokeServer(ctx, &berthv1.RevokeServerRequest{Server: args[0]})
+			r, err := c.Cluster.RevokeServer(ctx, &berthv1.RevokeServerRequest{Server: args[0]})
 			if err != nil {
 				return err
 			}

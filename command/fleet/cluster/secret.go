@@ -5,15 +5,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func (a *app) secretRotate() *cobra.Command {
-	return a.ClusterLeaf("rotate", "Replace the cluster secret",
+	return a.Remote("rotate", "Replace the cluster secret",
 		"Replaces the secret in every server's key file, the gossip key, the keyring's keys and the CA, and deletes the server join tokens. "+
 			"All servers must be running, and none restarts. The previous CA stays trusted until you run `berth cluster ca rotate -finish`.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
-			if _, err := c.RotateSecret(ctx, &berthv1.RotateSecretRequest{}); err != nil {
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			if _, err := c.Cluster.RotateSecret(ctx, &berthv1.RotateSecretRequest{}); err != nil {
 				return err
 			}
 			a.printRotatedSecret()
@@ -27,11 +28,11 @@ func (a *app) printRotatedSecret() {
 }
 
 func (a *app) authSet() *cobra.Command {
-	cmd := a.ClusterLeaf("set MODE", "Set the cluster's authentication mode",
+	cmd := a.Remote("set MODE", "Set the cluster's authentication mode",
 		`MODE is enforce or permissive. It applies to all servers without a restart. The cluster cannot be permissive while a server's auth.mode is "enforce". `+
 			"`berth server list` shows the mode of each server.",
-		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
-			if _, err := c.SetAuthMode(ctx, &berthv1.SetAuthModeRequest{Mode: args[0]}); err != nil {
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if _, err := c.Cluster.SetAuthMode(ctx, &berthv1.SetAuthModeRequest{Mode: args[0]}); err != nil {
 				return err
 			}
 			a.Printf("Set the authentication mode to %s.\n", args[0])

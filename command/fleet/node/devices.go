@@ -31,16 +31,13 @@ func (a *app) deviceList() *cobra.Command {
 }
 
 func (a *app) deviceStats() *cobra.Command {
-	cmd := a.Remote("stats NODE", "Show the utilization of a node's GPUs", "The agent samples NVIDIA GPUs and MIG instances every 2 seconds.",
-		func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.List(a.App, "stats NODE", "Show the utilization of a node's GPUs", "The agent samples NVIDIA GPUs and MIG instances every 2 seconds.",
+		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.DeviceStats, error) {
 			r, err := c.Devices.GetDeviceStats(ctx, &berthv1.GetDeviceStatsRequest{NodeId: args[0]})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a.App, r.GetDevices(), func() error { return a.printDeviceStats(r.GetDevices()) })
-		})
+			return r.GetDevices(), err
+		}, a.printDeviceStats)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
@@ -68,25 +65,18 @@ func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
 
 func (a *app) devicePartition() *cobra.Command {
 	var whole bool
-	cmd := a.Leaf("partition NODE GPU [PROFILE...]", "Divide an idle GPU into MIG instances",
+	cmd := cli.List(a.App, "partition NODE GPU [PROFILE...]", "Divide an idle GPU into MIG instances",
 		"GPU is a PCI address or UUID. Each PROFILE, such as 3g.40gb, creates one MIG instance. The GPU's existing instances are destroyed. Tasks on other GPUs keep running. The agent recreates the layout after a reboot.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.Device, error) {
 			if whole == (len(args) > 2) {
-				return problem.New(problem.Invalid, "", "specify either MIG profiles or -whole")
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
+				return nil, problem.New(problem.Invalid, "", "specify either MIG profiles or -whole")
 			}
 			r, err := c.Devices.PartitionDevice(ctx, &berthv1.PartitionDeviceRequest{NodeId: args[0], DeviceId: args[1], Profiles: args[2:]})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a.App, r.GetDevices(), func() error { return a.printDeviceList(r.GetDevices()) })
-		})
+			return r.GetDevices(), err
+		}, a.printDeviceList)
 	cmd.Flags().BoolVar(&whole, "whole", false, "disable MIG and offer the whole GPU")
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) printDeviceList(devices []*berthv1.Device) error {

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -26,18 +27,19 @@ type drainFlags struct {
 
 func (a *app) nodeDrain() *cobra.Command {
 	var f drainFlags
-	cmd := a.Leaf("drain NODE", "Move all allocations off a node",
+	var cmd *cobra.Command
+	cmd = a.Remote("drain NODE", "Move all allocations off a node",
 		"Marks the node ineligible and moves its allocations, within each group's disruption budget. An allocation is stopped only after its "+
 			"replacement is placed, so the drain waits if no other node has capacity. Batch jobs run to completion, and system jobs stop last. At the deadline, all remaining allocations "+
 			"are stopped. The node stays ineligible until you run `berth node drain -disable` or `berth node eligibility -enable`. "+
 			"If the host runs Berth's Ceph, the command also waits until Ceph can spare it, and fails at the deadline.\n\n"+
-			"Exit codes: 0 if the node is empty, 1 on error, 2 if some replacements are not placed yet, 130 if interrupted (the drain continues).", nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if conflict := f.conflict(cmd); conflict != "" {
-			return cli.UsageError(cmd, "%s", conflict)
-		}
-		return a.drain(cmd.Context(), args[0], &f)
-	}
+			"Exit codes: 0 if the node is empty, 1 on error, 2 if some replacements are not placed yet, 130 if interrupted (the drain continues).",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if conflict := f.conflict(cmd); conflict != "" {
+				return cli.UsageError(cmd, "%s", conflict)
+			}
+			return a.drain(ctx, c, args[0], &f)
+		})
 	flags := cmd.Flags()
 	flags.BoolVar(&f.enable, "enable", false, "start a drain (the default), or update one in progress")
 	flags.BoolVar(&f.disable, "disable", false, "cancel the drain and mark the node eligible; moved allocations do not return")
@@ -93,11 +95,7 @@ func (f *drainFlags) request(node string) *berthv1.DrainNodeRequest {
 	return req
 }
 
-func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) drain(ctx context.Context, c *client.Client, name string, f *drainFlags) error {
 	n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: name})
 	if err != nil {
 		return err

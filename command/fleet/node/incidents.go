@@ -30,17 +30,14 @@ func IncidentCommands(core *cli.App) *cobra.Command {
 func (a *app) incidentList() *cobra.Command {
 	var all bool
 	q := &berthv1.ListIncidentsRequest{}
-	cmd := a.Remote("list", "List incidents, newest first", "DURATION is the time to recover of a resolved incident.", func(ctx context.Context, c *client.Client, _ []string) error {
+	cmd := cli.List(a.App, "list", "List incidents, newest first", "DURATION is the time to recover of a resolved incident.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Incident, error) {
 		q.Active = !all
 		resp, err := c.Incidents.ListIncidents(ctx, q)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, resp.GetIncidents(), func() error { return a.printIncidents(resp.GetIncidents(), all) })
-	})
+		return resp.GetIncidents(), err
+	}, func(incidents []*berthv1.Incident) error { return a.printIncidents(incidents, all) })
 	cmd.Flags().BoolVar(&all, "all", false, "include resolved and closed incidents")
 	cmd.Flags().StringVar(&q.Node, "node", "", "only incidents of the node with this `name`")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) printIncidents(incidents []*berthv1.Incident, all bool) error {
@@ -78,22 +75,13 @@ func incidentID(text string) (uint32, error) {
 }
 
 func (a *app) incidentView(use, short, long string, show func(*berthv1.Incident)) *cobra.Command {
-	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
+	return cli.Query(a.App, use, short, long, func(ctx context.Context, c *client.Client, args []string) (*berthv1.Incident, error) {
 		id, err := incidentID(args[0])
 		if err != nil {
-			return err
+			return nil, err
 		}
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		in, err := c.Incidents.GetIncident(ctx, &berthv1.GetIncidentRequest{Id: id})
-		if err != nil {
-			return err
-		}
-		return a.Show(in, func() error { show(in); return nil })
-	})
-	return a.WithOutput(cmd)
+		return c.Incidents.GetIncident(ctx, &berthv1.GetIncidentRequest{Id: id})
+	}, func(in *berthv1.Incident) error { show(in); return nil })
 }
 
 func (a *app) printIncident(in *berthv1.Incident) {
@@ -141,14 +129,10 @@ func (a *app) printEvidence(in *berthv1.Incident) {
 
 func (a *app) incidentClose() *cobra.Command {
 	q := &berthv1.CloseIncidentRequest{}
-	cmd := a.Leaf("close ID", "Close an incident and return its node to service",
+	cmd := a.Remote("close ID", "Close an incident and return its node to service",
 		"Stops the remediation and cancels its drain. An operator's drain stays, and so does the taint of a condition that is still present.",
-		func(ctx context.Context, args []string) (err error) {
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			if q.Id, err = incidentID(args[0]); err != nil {
-				return err
-			}
-			c, err := a.API()
-			if err != nil {
 				return err
 			}
 			in, err := c.Incidents.CloseIncident(ctx, q)

@@ -34,26 +34,27 @@ type maintainFlags struct {
 func (a *app) maintainStart() *cobra.Command {
 	var f maintainFlags
 	spec := &berthv1.Maintenance{}
-	cmd := a.Leaf("start NAME [NODE...]", "Start a maintenance",
+	var cmd *cobra.Command
+	cmd = a.Remote("start NAME [NODE...]", "Start a maintenance",
 		"Each selected node is drained within the disruption budgets, runs -job, reboots, must stay healthy, runs -verify-job and returns to service. "+
 			"Instances with local volumes stop within their budgets, and start again when their node returns. "+
-			"Both jobs are batch jobs with a parameters block.\n\n"+maintainExitCodes, nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		spec.Nodes = args[1:]
-		if selected := len(spec.GetNodes())+len(f.constraints) > 0 || spec.GetPool() != ""; selected == f.all {
-			return cli.UsageError(cmd, "select nodes by name, -pool or -constraint, or else use -all")
-		}
-		for _, text := range f.constraints {
-			words := strings.Fields(text)
-			if len(words) < 2 {
-				return cli.UsageError(cmd, "invalid constraint %q: use ATTRIBUTE OPERATOR [VALUE], such as 'meta.rack = r1'", text)
+			"Both jobs are batch jobs with a parameters block.\n\n"+maintainExitCodes,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			spec.Nodes = args[1:]
+			if selected := len(spec.GetNodes())+len(f.constraints) > 0 || spec.GetPool() != ""; selected == f.all {
+				return cli.UsageError(cmd, "select nodes by name, -pool or -constraint, or else use -all")
 			}
-			spec.Constraints = append(spec.Constraints, &berthv1.Constraint{Attribute: words[0], Operator: words[1], Value: strings.Join(words[2:], " ")})
-		}
-		spec.DrainTimeout, spec.JobTimeout = durationpb.New(f.drain), durationpb.New(f.job)
-		spec.RebootTimeout, spec.StableFor = durationpb.New(f.reboot), durationpb.New(f.stable)
-		return a.startMaintenance(cmd.Context(), args[0], spec, &f)
-	}
+			for _, text := range f.constraints {
+				words := strings.Fields(text)
+				if len(words) < 2 {
+					return cli.UsageError(cmd, "invalid constraint %q: use ATTRIBUTE OPERATOR [VALUE], such as 'meta.rack = r1'", text)
+				}
+				spec.Constraints = append(spec.Constraints, &berthv1.Constraint{Attribute: words[0], Operator: words[1], Value: strings.Join(words[2:], " ")})
+			}
+			spec.DrainTimeout, spec.JobTimeout = durationpb.New(f.drain), durationpb.New(f.job)
+			spec.RebootTimeout, spec.StableFor = durationpb.New(f.reboot), durationpb.New(f.stable)
+			return a.startMaintenance(ctx, c, args[0], spec, &f)
+		})
 	flags := cmd.Flags()
 	flags.BoolVar(&f.all, "all", false, "select all nodes")
 	flags.StringVar(&spec.Pool, "pool", "", "select the nodes of this `pool`")
@@ -76,11 +77,7 @@ func (a *app) maintainStart() *cobra.Command {
 	return cmd
 }
 
-func (a *app) startMaintenance(ctx context.Context, name string, spec *berthv1.Maintenance, f *maintainFlags) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) startMaintenance(ctx context.Context, c *client.Client, name string, spec *berthv1.Maintenance, f *maintainFlags) error {
 	if spec.GetMaxNodes() == 0 {
 		return problem.New(problem.Invalid, "-max-nodes", "the number must be at least 1")
 	}
@@ -118,15 +115,11 @@ func (a *app) startMaintenance(ctx context.Context, name string, spec *berthv1.M
 		a.Printf("Created maintenance %s. Show it with: berth node maintain status %[1]s\n", name)
 		return nil
 	}
-	return a.followMaintenance(ctx, name)
+	return a.followMaintenance(ctx, c, name)
 }
 
 // editMaintenance changes the spec of a maintenance that has not ended.
-func (a *app) editMaintenance(ctx context.Context, name string, edit func(*berthv1.Maintenance, *berthv1.MaintenanceStatus) error) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) editMaintenance(ctx context.Context, c *client.Client, name string, edit func(*berthv1.Maintenance, *berthv1.MaintenanceStatus) error) error {
 	r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: name})
 	if err != nil {
 		return err
@@ -146,8 +139,8 @@ func (a *app) editMaintenance(ctx context.Context, name string, edit func(*berth
 
 // maintainEdit returns a command that changes a maintenance, and then prints done with its name.
 func (a *app) maintainEdit(use, short, long, done string, edit func(*berthv1.Maintenance)) *cobra.Command {
-	return a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		err := a.editMaintenance(ctx, args[0], func(spec *berthv1.Maintenance, _ *berthv1.MaintenanceStatus) error { edit(spec); return nil })
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
+		err := a.editMaintenance(ctx, c, args[0], func(spec *berthv1.Maintenance, _ *berthv1.MaintenanceStatus) error { edit(spec); return nil })
 		if err == nil {
 			a.Printf(done+" Show it with: berth node maintain status %[1]s\n", args[0])
 		}
@@ -170,7 +163,7 @@ func (a *app) maintainSkip() *cobra.Command {
 	return a.Remote("skip NAME NODE...", "Leave nodes out of a maintenance",
 		"Stops the node's job, if one runs. A node that a job or a reboot may have changed stays ineligible. The maintenance continues if no other node has failed.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			err := a.editMaintenance(ctx, args[0], func(spec *berthv1.Maintenance, status *berthv1.MaintenanceStatus) error {
+			err := a.editMaintenance(ctx, c, args[0], func(spec *berthv1.Maintenance, status *berthv1.MaintenanceStatus) error {
 				for _, name := range args[1:] {
 					// An active node may have been removed from the cluster.
 					if !slices.ContainsFunc(status.GetActive(), func(n *berthv1.NodeMaintenance) bool { return n.GetName() == name }) && !slices.Contains(spec.GetNodes(), name) {
@@ -195,9 +188,9 @@ func (a *app) maintainSkip() *cobra.Command {
 
 func (a *app) maintainResume() *cobra.Command {
 	var detach bool
-	cmd := a.Leaf("resume NAME", "Resume a paused or failed maintenance", "Repeats each failed step, with the latest version of its job.\n\n"+maintainExitCodes,
-		func(ctx context.Context, args []string) error {
-			err := a.editMaintenance(ctx, args[0], func(spec *berthv1.Maintenance, status *berthv1.MaintenanceStatus) error {
+	cmd := a.Remote("resume NAME", "Resume a paused or failed maintenance", "Repeats each failed step, with the latest version of its job.\n\n"+maintainExitCodes,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			err := a.editMaintenance(ctx, c, args[0], func(spec *berthv1.Maintenance, status *berthv1.MaintenanceStatus) error {
 				if spec.GetCancelled() {
 					return problem.New(problem.Conflict, "", "maintenance %s was cancelled", args[0])
 				}
@@ -212,7 +205,7 @@ func (a *app) maintainResume() *cobra.Command {
 			if a.Printf("Resumed maintenance %s.\n", args[0]); detach {
 				return nil
 			}
-			return a.followMaintenance(ctx, args[0])
+			return a.followMaintenance(ctx, c, args[0])
 		})
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the maintenance")
 	return cmd

@@ -22,26 +22,23 @@ import (
 
 func (a *app) maintainStatus() *cobra.Command {
 	var monitor bool
-	cmd := a.Leaf("status [NAME]", "Show the progress of a maintenance", "Without NAME, lists all maintenances.", nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	var cmd *cobra.Command
+	cmd = a.Remote("status [NAME]", "Show the progress of a maintenance", "Without NAME, lists all maintenances.", func(ctx context.Context, c *client.Client, args []string) error {
 		if monitor && (len(args) == 0 || a.Structured()) {
 			return cli.UsageError(cmd, "-monitor needs NAME, and prints only text")
 		}
-		c, err := a.API()
 		switch {
-		case err != nil:
-			return err
 		case len(args) == 0:
-			return a.listMaintenances(cmd.Context(), c)
+			return a.listMaintenances(ctx, c)
 		case monitor:
-			return a.followMaintenance(cmd.Context(), args[0])
+			return a.followMaintenance(ctx, c, args[0])
 		}
-		r, err := c.Resources.GetResource(cmd.Context(), &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: args[0]})
+		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: args[0]})
 		if err != nil {
 			return err
 		}
 		return a.Show(r, func() error { return a.printMaintenance(r) })
-	}
+	})
 	cmd.Flags().BoolVar(&monitor, "monitor", false, "print each step until the maintenance stops, and exit as start does")
 	return a.WithOutput(cmd)
 }
@@ -138,14 +135,10 @@ func stopped(s *berthv1.MaintenanceStatus) bool {
 
 // followMaintenance prints each step until the maintenance stops. It outlasts elections and restarts
 // of servers, which a maintenance may cause.
-func (a *app) followMaintenance(ctx context.Context, name string) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) followMaintenance(ctx context.Context, c *client.Client, name string) error {
 	var status *berthv1.MaintenanceStatus
 	shown, reachable := map[string]string{}, true
-	err = client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD
 		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: name, Index: index, Wait: wait}, grpc.Header(&header))
 		if status != nil && (problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)) && ctx.Err() == nil {

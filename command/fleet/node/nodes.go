@@ -32,13 +32,13 @@ func Commands(core *cli.App) *cobra.Command {
 func (a *app) nodeStatus() *cobra.Command {
 	var long bool
 	var filter string
-	cmd := a.Leaf("status [NODE]", "Show a node and its allocations",
+	cmd := a.Remote("status [NODE]", "Show a node and its allocations",
 		"NODE is a name, an ID or a unique ID prefix. Without NODE, lists all nodes.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if len(args) == 0 {
-				return a.listNodes(ctx, filter, long)
+				return a.listNodes(ctx, c, filter, long)
 			}
-			return Show(ctx, a.App, args[0], long)
+			return Show(ctx, a.App, c, args[0], long)
 		})
 	cli.RegisterFilter(cmd, &filter, `status == "ready"`)
 	cli.RegisterLong(cmd, &long)
@@ -46,11 +46,7 @@ func (a *app) nodeStatus() *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-func (a *app) listNodes(ctx context.Context, filter string, long bool) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) listNodes(ctx context.Context, c *client.Client, filter string, long bool) error {
 	nodes, err := client.All(ctx, c.Nodes.ListNodes, &berthv1.ListNodesRequest{Filter: filter}, (*berthv1.ListNodesResponse).GetNodes)
 	if err != nil {
 		return err
@@ -122,12 +118,8 @@ func healthyDrivers(n *berthv1.Node) []string {
 }
 
 // Show prints the status of the node with the given name or ID prefix.
-func Show(ctx context.Context, core *cli.App, name string, long bool) error {
+func Show(ctx context.Context, core *cli.App, c *client.Client, name string, long bool) error {
 	a := &app{core}
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
 	n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: name})
 	if err != nil {
 		return err
@@ -217,30 +209,26 @@ func (a *app) printDrivers(n *berthv1.Node) error {
 
 func (a *app) nodeEligibility() *cobra.Command {
 	var enable, disable bool
-	cmd := a.Leaf("eligibility NODE", "Enable or disable new placements on a node",
-		"Pass -enable or -disable. Running allocations are not affected.", nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if enable == disable {
-			return cli.UsageError(cmd, "specify either -enable or -disable")
-		}
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		to := berthv1.Node_eligible
-		if disable {
-			to = berthv1.Node_ineligible
-		}
-		if _, err := c.Nodes.SetNodeEligibility(cmd.Context(), &berthv1.SetNodeEligibilityRequest{NodeId: args[0], Eligibility: to}); err != nil {
-			return err
-		}
-		if enable {
-			a.Printf("Node %s is eligible for new allocations.\n", args[0])
+	var cmd *cobra.Command
+	cmd = a.Remote("eligibility NODE", "Enable or disable new placements on a node",
+		"Pass -enable or -disable. Running allocations are not affected.", func(ctx context.Context, c *client.Client, args []string) error {
+			if enable == disable {
+				return cli.UsageError(cmd, "specify either -enable or -disable")
+			}
+			to := berthv1.Node_eligible
+			if disable {
+				to = berthv1.Node_ineligible
+			}
+			if _, err := c.Nodes.SetNodeEligibility(ctx, &berthv1.SetNodeEligibilityRequest{NodeId: args[0], Eligibility: to}); err != nil {
+				return err
+			}
+			if enable {
+				a.Printf("Node %s is eligible for new allocations.\n", args[0])
+				return nil
+			}
+			a.Printf("Node %s is ineligible for new allocations. Running allocations are not affected.\n", args[0])
 			return nil
-		}
-		a.Printf("Node %s is ineligible for new allocations. Running allocations are not affected.\n", args[0])
-		return nil
-	}
+		})
 	cmd.Flags().BoolVar(&enable, "enable", false, "allow new placements")
 	cmd.Flags().BoolVar(&disable, "disable", false, "prevent new placements")
 	cmd.ValidArgsFunction = a.CompleteNodes

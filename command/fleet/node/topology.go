@@ -18,18 +18,14 @@ import (
 
 func (a *app) nodeTopology() *cobra.Command {
 	var long bool
-	cmd := a.Remote("topology NODE", "Show a node's NUMA cells and devices, and their allocations",
+	cmd := cli.Query(a.App, "topology NODE", "Show a node's NUMA cells and devices, and their allocations",
 		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Resources shown as free are available to new allocations. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			usage, err := c.Nodes.GetNodeUsage(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
-			if err != nil {
-				return err
-			}
-			return a.Show(usage, func() error { return a.printTopology(usage, long) })
-		})
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.NodeUsage, error) {
+			return c.Nodes.GetNodeUsage(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
+		}, func(usage *berthv1.NodeUsage) error { return a.printTopology(usage, long) })
 	cli.RegisterLong(cmd, &long)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) printTopology(u *berthv1.NodeUsage, long bool) error {

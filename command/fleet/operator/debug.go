@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/fleet/bundle"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
@@ -15,18 +16,14 @@ import (
 
 func (a *app) debugBundle() *cobra.Command {
 	var o bundle.Options
-	cmd := a.Leaf("debug [FILE]", "Write a support bundle without secrets",
+	cmd := a.Remote("debug [FILE]", "Write a support bundle without secrets",
 		"The bundle is a .tar.gz file with the cluster's objects, and the recent logs and goroutines of servers and agents. It needs no leader. "+
 			"Parts that cannot be read are listed in its errors.txt. Logs need the capability admin.\n\n"+
 			"Variables, tokens, keys, the output of tasks and the daemons' configuration are never read. Environments, arguments, templates and other free-form values "+
 			"in specs are redacted. Names and addresses remain.\n\nFILE defaults to berth-debug-<time>.tar.gz. Use - for standard output.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if o.Timeout <= 0 {
 				return problem.New(problem.Invalid, "-request-timeout", "the duration must be positive")
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			b, err := bundle.Collect(ctx, c, o)
 			if err != nil {

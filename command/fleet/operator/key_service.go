@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -23,20 +24,16 @@ func (a *app) keyringWrap() *cobra.Command {
 	fields := func(s *berthv1.KeyService) map[string]*string {
 		return map[string]*string{"url": &s.Url, "key": &s.Key, "mount": &s.Mount, "service-namespace": &s.Namespace, "service-token-file": &s.TokenFile, "service-ca-file": &s.Ca}
 	}
-	cmd = a.Leaf("wrap", "Encrypt the servers' key files with Vault or OpenBao",
+	cmd = a.Remote("wrap", "Encrypt the servers' key files with Vault or OpenBao",
 		"Every server first tests the service. Afterwards, a server needs the service to start. Omitted flags keep their current values. "+
 			"Without flags, the command rewraps the files with the latest version of the service's key.",
-		func(ctx context.Context, _ []string) error {
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			if caFile != "" {
 				ca, err := os.ReadFile(caFile)
 				if err != nil {
 					return problem.New(problem.Invalid, caFile, "cannot read the CA: %w", ui.PathCause(err))
 				}
 				flags.Ca = string(ca)
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			before, err := c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{})
 			if err != nil {
@@ -51,7 +48,7 @@ func (a *app) keyringWrap() *cobra.Command {
 			if service.GetUrl() == "" || service.GetKey() == "" {
 				return problem.New(problem.Invalid, "", "the cluster has no key service yet").WithRemedy("specify -url, -key and -service-token-file")
 			}
-			err = a.setKeyService(ctx, &berthv1.SetKeyServiceRequest{Service: service})
+			err = a.setKeyService(ctx, c, &berthv1.SetKeyServiceRequest{Service: service})
 			if err == nil && before.GetKeyService() == nil {
 				a.Note("The previous key files may be recoverable from the disks. Replace the secret that they held with: berth cluster secret rotate")
 			}
@@ -67,19 +64,15 @@ func (a *app) keyringWrap() *cobra.Command {
 }
 
 func (a *app) keyringUnwrap() *cobra.Command {
-	cmd := a.Leaf("unwrap", "Store the servers' key files in plain text again", "Running servers do not need the key service for this.",
-		func(ctx context.Context, _ []string) error {
-			return a.setKeyService(ctx, &berthv1.SetKeyServiceRequest{Unwrap: true})
+	cmd := a.Remote("unwrap", "Store the servers' key files in plain text again", "Running servers do not need the key service for this.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			return a.setKeyService(ctx, c, &berthv1.SetKeyServiceRequest{Unwrap: true})
 		})
 	return a.WithOutput(cmd)
 }
 
 // setKeyService fails unless every server has applied the change.
-func (a *app) setKeyService(ctx context.Context, q *berthv1.SetKeyServiceRequest) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) setKeyService(ctx context.Context, c *client.Client, q *berthv1.SetKeyServiceRequest) error {
 	status, err := c.Keyring.SetKeyService(ctx, q)
 	if err != nil {
 		return err

@@ -18,32 +18,23 @@ func (a *app) keyringCommands() *cobra.Command {
 }
 
 func (a *app) keyringStatus() *cobra.Command {
-	cmd := a.Remote("status", "Show the keys, and whether variables are encrypted", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		status, err := c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{})
-		if err != nil {
-			return err
-		}
-		return a.Show(status, func() error { return a.printKeyring(status) })
-	})
-	return a.WithOutput(cmd)
+	return cli.Query(a.App, "status", "Show the keys, and whether variables are encrypted", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.KeyringStatus, error) {
+		return c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{})
+	}, a.printKeyring)
 }
 
 func (a *app) keyringRotate() *cobra.Command {
 	var revoke bool
-	cmd := a.Remote("rotate", "Create a new key and re-encrypt all variables",
+	cmd := cli.Query(a.App, "rotate", "Create a new key and re-encrypt all variables",
 		"Tasks keep running and receive new identity tokens. Existing snapshots and backups remain usable.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
-			status, err := c.Keyring.RotateKeyring(ctx, &berthv1.RotateKeyringRequest{Revoke: revoke})
-			if err != nil {
-				return err
-			}
-			return a.Show(status, func() error {
-				a.Printf("Rotated the keyring. ")
-				return a.printKeyring(status)
-			})
+		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.KeyringStatus, error) {
+			return c.Keyring.RotateKeyring(ctx, &berthv1.RotateKeyringRequest{Revoke: revoke})
+		}, func(status *berthv1.KeyringStatus) error {
+			a.Printf("Rotated the keyring. ")
+			return a.printKeyring(status)
 		})
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "remove the previous keys from the published key set (JWKS) immediately, which invalidates the identity tokens that they signed")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) printKeyring(status *berthv1.KeyringStatus) error {

@@ -34,46 +34,41 @@ func Commands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) raftList() *cobra.Command {
-	cmd := a.Remote("list", "List the Raft peers and their replication lag", "A server is reachable if it is alive in gossip and answers the leader over Raft. LAG is the number of log entries that it lacks.", func(ctx context.Context, c *client.Client, _ []string) error {
-		r, err := c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{})
-		if err != nil {
+	return cli.Query(a.App, "list", "List the Raft peers and their replication lag", "A server is reachable if it is alive in gossip and answers the leader over Raft. LAG is the number of log entries that it lacks.", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.GetRaftResponse, error) {
+		return c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{})
+	}, func(r *berthv1.GetRaftResponse) error {
+		t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "REACHABLE"}, ui.Column{Title: "LAG", Right: true, Drop: 1})
+		for _, p := range r.GetPeers() {
+			role, reachable := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
+			if !p.GetVoter() {
+				role = ui.Cell{Text: "non-voter"}
+			}
+			if p.GetLeader() {
+				role = ui.Cell{Text: "leader", Style: ui.Bold}
+			}
+			if !p.GetAlive() || p.GetUnresponsive() {
+				reachable = ui.Cell{Text: "no", Style: ui.Bad}
+			}
+			var lag any = p.GetBehind()
+			if p.GetUnresponsive() {
+				lag = "unknown"
+			}
+			t.Add(ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, reachable, lag)
+		}
+		if err := a.Table(t); err != nil {
 			return err
 		}
-		return a.Show(r, func() error {
-			t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "REACHABLE"}, ui.Column{Title: "LAG", Right: true, Drop: 1})
-			for _, p := range r.GetPeers() {
-				role, reachable := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
-				if !p.GetVoter() {
-					role = ui.Cell{Text: "non-voter"}
-				}
-				if p.GetLeader() {
-					role = ui.Cell{Text: "leader", Style: ui.Bold}
-				}
-				if !p.GetAlive() || p.GetUnresponsive() {
-					reachable = ui.Cell{Text: "no", Style: ui.Bad}
-				}
-				var lag any = p.GetBehind()
-				if p.GetUnresponsive() {
-					lag = "unknown"
-				}
-				t.Add(ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, reachable, lag)
+		a.Printf("term %d, committed %d, applied %d\n", r.GetTerm(), r.GetCommitted(), r.GetApplied())
+		for _, p := range r.GetPeers() {
+			if p.GetAlive() && p.GetUnresponsive() {
+				a.Note("Warning: %s is alive in gossip, but does not answer over Raft at %s. Restarting another server may stop all writes.", p.GetName(), p.GetAddress())
 			}
-			if err := a.Table(t); err != nil {
-				return err
-			}
-			a.Printf("term %d, committed %d, applied %d\n", r.GetTerm(), r.GetCommitted(), r.GetApplied())
-			for _, p := range r.GetPeers() {
-				if p.GetAlive() && p.GetUnresponsive() {
-					a.Note("Warning: %s is alive in gossip, but does not answer over Raft at %s. Restarting another server may stop all writes.", p.GetName(), p.GetAddress())
-				}
-			}
-			for _, p := range r.GetAbsent() {
-				a.Note("Warning: server %s was removed while it was dead, and is not a voter again yet. Automation counts it as unavailable. Start or replace it, or run: berth server forget %[1]s", cmp.Or(p.GetName(), p.GetId()))
-			}
-			return nil
-		})
+		}
+		for _, p := range r.GetAbsent() {
+			a.Note("Warning: server %s was removed while it was dead, and is not a voter again yet. Automation counts it as unavailable. Start or replace it, or run: berth server forget %[1]s", cmp.Or(p.GetName(), p.GetId()))
+		}
+		return nil
 	})
-	return a.WithOutput(cmd)
 }
 
 // findPeer finds a server by its ID, name, address or a unique ID prefix.
@@ -124,14 +119,9 @@ func (a *app) raftTransfer() *cobra.Command {
 }
 
 func (a *app) schedulerGet() *cobra.Command {
-	cmd := a.Remote("get", "Show the scheduler settings", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		cfg, err := c.Operator.GetSchedulerConfig(ctx, &berthv1.GetSchedulerConfigRequest{})
-		if err != nil {
-			return err
-		}
-		return a.Show(cfg, func() error { a.printScheduler(cfg); return nil })
-	})
-	return a.WithOutput(cmd)
+	return cli.Query(a.App, "get", "Show the scheduler settings", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.SchedulerConfig, error) {
+		return c.Operator.GetSchedulerConfig(ctx, &berthv1.GetSchedulerConfigRequest{})
+	}, func(cfg *berthv1.SchedulerConfig) error { a.printScheduler(cfg); return nil })
 }
 
 func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
@@ -160,16 +150,11 @@ func (a *app) schedulerSet() *cobra.Command {
 	var strategy string
 	var paused, preemption, fairShare bool
 	var halfLife time.Duration
-	cmd := a.Leaf("set", "Change the scheduler settings", "Only the settings that you specify are changed.", nil)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx := cmd.Context()
+	var cmd *cobra.Command
+	cmd = a.Remote("set", "Change the scheduler settings", "Only the settings that you specify are changed.", func(ctx context.Context, c *client.Client, _ []string) error {
 		changed := cmd.Flags().Changed
 		if !changed("strategy") && !changed("paused") && !changed("preemption") && !changed("fair-share") && !changed("half-life") {
 			return cli.UsageError(cmd, "specify at least one setting")
-		}
-		c, err := a.API()
-		if err != nil {
-			return err
 		}
 		cfg, err := c.Operator.GetSchedulerConfig(ctx, &berthv1.GetSchedulerConfigRequest{})
 		if err != nil {
@@ -204,7 +189,7 @@ func (a *app) schedulerSet() *cobra.Command {
 			return err
 		}
 		return a.Show(cfg, func() error { a.printScheduler(cfg); return nil })
-	}
+	})
 	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack packs allocations onto few nodes, spread balances them across nodes")
 	cmd.Flags().BoolVar(&paused, "paused", false, "pause all placement; -paused=false resumes it")
 	cmd.Flags().BoolVar(&preemption, "preemption", true, "allow higher-priority jobs to preempt running allocations; -preemption=false disables this")

@@ -28,29 +28,25 @@ func (a *app) operatorRebalance() *cobra.Command {
 	var plan, apply, status bool
 	var pool string
 	var maxMoves uint32
-	cmd := a.Leaf("rebalance", "Plan or apply moves that free whole nodes", rebalanceHelp, nil)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	var cmd *cobra.Command
+	cmd = a.Remote("rebalance", "Plan or apply moves that free whole nodes", rebalanceHelp, func(ctx context.Context, c *client.Client, _ []string) error {
 		switch {
 		case status && (plan || apply || pool != "" || maxMoves > 0):
 			return cli.UsageError(cmd, "-status cannot be combined with -plan, -apply, -pool or -max-moves")
 		case status:
-			return a.rebalanceStatus(cmd.Context())
+			return a.rebalanceStatus(ctx, c)
 		case plan == apply:
 			return cli.UsageError(cmd, "specify either -plan or -apply, or -status")
 		}
-		c, err := a.API()
+		p, err := c.Operator.PlanRebalance(ctx, &berthv1.PlanRebalanceRequest{NodePool: pool, MaxMoves: maxMoves})
 		if err != nil {
 			return err
 		}
-		p, err := c.Operator.PlanRebalance(cmd.Context(), &berthv1.PlanRebalanceRequest{NodePool: pool, MaxMoves: maxMoves})
-		if err != nil {
+		if err := a.Show(p, func() error { return a.printRebalance(ctx, p) }); err != nil || plan {
 			return err
 		}
-		if err := a.Show(p, func() error { return a.printRebalance(cmd.Context(), p) }); err != nil || plan {
-			return err
-		}
-		return a.applyRebalance(cmd.Context(), c, p.GetMoves())
-	}
+		return a.applyRebalance(ctx, c, p.GetMoves())
+	})
 	cmd.Flags().BoolVar(&plan, "plan", false, "print the moves")
 	cmd.Flags().BoolVar(&apply, "apply", false, "perform the moves")
 	cmd.Flags().BoolVar(&status, "status", false, "show the rebalancing policies and their moves")

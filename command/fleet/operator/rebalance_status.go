@@ -4,17 +4,14 @@ import (
 	"context"
 	"strings"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (a *app) rebalanceStatus(ctx context.Context) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func (a *app) rebalanceStatus(ctx context.Context, c *client.Client) error {
 	policies, err := cli.Resources(ctx, c, fleetkind.RebalancePolicy.Name)
 	if err != nil {
 		return err

@@ -41,33 +41,28 @@ var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace", "r
 func EventsCommand(core *cli.App) *cobra.Command {
 	a := &app{core}
 	var req berthv1.StreamEventsRequest
-	cmd := a.Leaf("events", "Stream cluster events, one JSON object per line",
-		"Runs until Ctrl-C and reconnects if a server fails. Each event has an index. To resume after an event, pass its index to -index.", nil)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx := cmd.Context()
-		for _, t := range req.GetTopics() {
-			if !slices.Contains(eventTopics, t) {
-				return cli.UsageError(cmd, "unknown topic %q; the topics are %s", t, strings.Join(eventTopics, ", "))
+	var cmd *cobra.Command
+	cmd = a.Remote("events", "Stream cluster events, one JSON object per line",
+		"Runs until Ctrl-C and reconnects if a server fails. Each event has an index. To resume after an event, pass its index to -index.", func(ctx context.Context, c *client.Client, _ []string) error {
+			for _, t := range req.GetTopics() {
+				if !slices.Contains(eventTopics, t) {
+					return cli.UsageError(cmd, "unknown topic %q; the topics are %s", t, strings.Join(eventTopics, ", "))
+				}
 			}
-		}
-		c, err := a.API()
-		if err != nil {
+			lines := json.NewEncoder(a.Out)
+			lines.SetEscapeHTML(false)
+			err := c.Events(ctx, &req, func(e *berthv1.Event) error {
+				raw, err := ui.JSON(e)
+				if err != nil {
+					return err
+				}
+				return lines.Encode(raw)
+			})
+			if ctx.Err() != nil {
+				return nil
+			}
 			return err
-		}
-		lines := json.NewEncoder(a.Out)
-		lines.SetEscapeHTML(false)
-		err = c.Events(ctx, &req, func(e *berthv1.Event) error {
-			raw, err := ui.JSON(e)
-			if err != nil {
-				return err
-			}
-			return lines.Encode(raw)
 		})
-		if ctx.Err() != nil {
-			return nil
-		}
-		return err
-	}
 	cmd.Flags().Uint64Var(&req.Index, "index", 0, "start after the event with this `index` (default: only new events)")
 	cmd.Flags().StringSliceVar(&req.Topics, "topic", nil, "stream only these `topics`: "+strings.Join(eventTopics, ", "))
 	cmd.Flags().StringVar(&req.Job, "job", "", "stream only the events of this `job`")

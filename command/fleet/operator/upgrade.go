@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
@@ -17,15 +18,15 @@ import (
 func (a *app) upgradeCheck() *cobra.Command {
 	var backupAge, lifetime time.Duration
 	var strict bool
-	cmd := a.Leaf("check", "Check whether the cluster is ready for an upgrade",
+	cmd := a.Remote("check", "Check whether the cluster is ready for an upgrade",
 		"Reports version skew, quorum, the state of nodes, disk space, certificate expiry, backup age, workloads that a drain cannot move, "+
 			"and workloads that still run under an unsafe default of an earlier release. It changes nothing.\n\n"+
 			"Exit codes: 0 if no check has failed, otherwise 1.",
-		func(ctx context.Context, _ []string) error {
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			if backupAge <= 0 || lifetime <= 0 {
 				return problem.New(problem.Invalid, "", "-max-backup-age and -min-certificate-lifetime must be positive")
 			}
-			report, err := a.checkUpgrade(ctx, &berthv1.CheckUpgradeRequest{MaxBackupAge: durationpb.New(backupAge), MinCertificateLifetime: durationpb.New(lifetime)})
+			report, err := a.checkUpgrade(ctx, c, &berthv1.CheckUpgradeRequest{MaxBackupAge: durationpb.New(backupAge), MinCertificateLifetime: durationpb.New(lifetime)})
 			if err != nil {
 				return err
 			}
@@ -44,11 +45,7 @@ func (a *app) upgradeCheck() *cobra.Command {
 }
 
 // checkUpgrade asks the leader, or the contacted server if the leader is missing.
-func (a *app) checkUpgrade(ctx context.Context, q *berthv1.CheckUpgradeRequest) (*berthv1.UpgradeReport, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func (a *app) checkUpgrade(ctx context.Context, c *client.Client, q *berthv1.CheckUpgradeRequest) (*berthv1.UpgradeReport, error) {
 	health, err := c.Status.GetHealth(ctx, &berthv1.GetHealthRequest{})
 	if err != nil {
 		return nil, err

@@ -24,9 +24,9 @@ func PolicyCommands(core *cli.App) *cobra.Command {
 func (a *app) policyApply() *cobra.Command {
 	var policy berthv1.Policy
 	var rules []string
-	cmd := a.Leaf("apply NAME", "Create or replace a policy",
+	cmd := a.Remote("apply NAME", "Create or replace a policy",
 		"The change applies to existing tokens.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			policy.Name = args[0]
 			for _, rule := range rules {
 				namespace, capabilities, _ := strings.Cut(rule, "=")
@@ -34,10 +34,6 @@ func (a *app) policyApply() *cobra.Command {
 					return problem.New(problem.Invalid, "-allow", "invalid rule %q", rule).WithRemedy("use NAMESPACE=CAPABILITY,CAPABILITY")
 				}
 				policy.Namespaces = append(policy.Namespaces, &berthv1.NamespaceRule{Name: namespace, Capabilities: commaList(capabilities)})
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			if _, err = c.Auth.SetPolicy(ctx, &berthv1.SetPolicyRequest{Policy: &policy}); err == nil {
 				a.Printf("Applied policy %s.\n", args[0])
@@ -51,38 +47,28 @@ func (a *app) policyApply() *cobra.Command {
 }
 
 func (a *app) policyList() *cobra.Command {
-	cmd := a.Remote("list", "List built-in roles and custom policies", "", func(ctx context.Context, c *client.Client, _ []string) error {
+	return cli.List(a.App, "list", "List built-in roles and custom policies", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Policy, error) {
 		r, err := c.Auth.ListPolicies(ctx, &berthv1.ListPoliciesRequest{})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, r.GetPolicies(), func() error {
-			t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "TYPE"}, ui.Column{Title: "DESCRIPTION", Shrink: 12})
-			for _, p := range r.GetPolicies() {
-				kind := "custom"
-				if p.GetBuiltin() {
-					kind = "built-in"
-				}
-				t.Add(p.GetName(), kind, ui.OneLine(p.GetDescription()))
+		return r.GetPolicies(), err
+	}, cli.Table[*berthv1.Policy]{
+		Columns: []ui.Column{{Title: "NAME"}, {Title: "TYPE"}, {Title: "DESCRIPTION", Shrink: 12}},
+		Row: func(p *berthv1.Policy) []any {
+			kind := "custom"
+			if p.GetBuiltin() {
+				kind = "built-in"
 			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+			return []any{p.GetName(), kind, ui.OneLine(p.GetDescription())}
+		},
+	}.Printer(a.App))
 }
 
 func (a *app) policyStatus() *cobra.Command {
-	cmd := a.Remote("status NAME", "Show the capabilities of a role or policy", "", func(ctx context.Context, c *client.Client, args []string) error {
-		policy, err := c.Auth.GetPolicy(ctx, &berthv1.GetPolicyRequest{Name: args[0]})
-		if err != nil {
-			return err
-		}
-		return a.Show(policy, func() error {
-			a.printCapabilities(policy)
-			return nil
-		})
+	return cli.Query(a.App, "status NAME", "Show the capabilities of a role or policy", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.Policy, error) {
+		return c.Auth.GetPolicy(ctx, &berthv1.GetPolicyRequest{Name: args[0]})
+	}, func(policy *berthv1.Policy) error {
+		a.printCapabilities(policy)
+		return nil
 	})
-	return a.WithOutput(cmd)
 }
 
 func (a *app) printCapabilities(p *berthv1.Policy) {

@@ -69,29 +69,24 @@ func tokenStatus(t *berthv1.Token) string {
 
 func (a *app) tokenList() *cobra.Command {
 	var user string
-	cmd := a.Remote("list", "List tokens and logins", "Expired and revoked tokens are listed for at least 7 days, up to 100 for each user.", func(ctx context.Context, c *client.Client, _ []string) error {
-		tokens, err := client.All(ctx, c.Auth.ListTokens, &berthv1.ListTokensRequest{User: user}, (*berthv1.ListTokensResponse).GetTokens)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, tokens, func() error {
-			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "POLICIES", Shrink: 12},
-				ui.Column{Title: "STATUS"}, ui.Column{Title: "CREATED BY", Drop: 1})
-			for _, token := range tokens {
-				policies := strings.Join(token.GetPolicies(), ",")
-				if token.GetLogin() {
-					policies = "(login from " + ui.OneLine(token.GetSource()) + ")"
-				}
-				if deleted := token.GetDeletedNamespaces(); len(deleted) > 0 {
-					policies += " (deleted: " + strings.Join(deleted, ",") + ")"
-				}
-				t.Add(token.GetId(), token.GetName(), policies, tokenStatus(token), ui.OneLine(token.GetCreatedBy()))
+	cmd := cli.List(a.App, "list", "List tokens and logins", "Expired and revoked tokens are listed for at least 7 days, up to 100 for each user.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Token, error) {
+		return client.All(ctx, c.Auth.ListTokens, &berthv1.ListTokensRequest{User: user}, (*berthv1.ListTokensResponse).GetTokens)
+	}, cli.Table[*berthv1.Token]{
+		Columns: []ui.Column{{Title: "ID"}, {Title: "NAME", Shrink: 12}, {Title: "POLICIES", Shrink: 12},
+			{Title: "STATUS"}, {Title: "CREATED BY", Drop: 1}},
+		Row: func(token *berthv1.Token) []any {
+			policies := strings.Join(token.GetPolicies(), ",")
+			if token.GetLogin() {
+				policies = "(login from " + ui.OneLine(token.GetSource()) + ")"
 			}
-			return a.Table(t)
-		})
-	})
+			if deleted := token.GetDeletedNamespaces(); len(deleted) > 0 {
+				policies += " (deleted: " + strings.Join(deleted, ",") + ")"
+			}
+			return []any{token.GetId(), token.GetName(), policies, tokenStatus(token), ui.OneLine(token.GetCreatedBy())}
+		},
+	}.Printer(a.App))
 	cmd.Flags().StringVar(&user, "user", "", "list only the logins and tokens of the user with this `name`")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) tokenRevoke() *cobra.Command {

@@ -146,14 +146,9 @@ func (a *app) rehearseCommand() *cobra.Command {
 }
 
 func (a *app) listCommand() *cobra.Command {
-	cmd := a.Remote("list", "List the replications and the age of their copies", "The age is that of the data that a failover would use.", func(ctx context.Context, c *client.Client, _ []string) error {
-		all, err := cli.Resources(ctx, c, storagekind.Replication.Name)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, all, func() error { return a.print(all) })
-	})
-	return a.WithOutput(cmd)
+	return cli.List(a.App, "list", "List the replications and the age of their copies", "The age is that of the data that a failover would use.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Resource, error) {
+		return cli.Resources(ctx, c, storagekind.Replication.Name)
+	}, a.print)
 }
 
 func (a *app) print(all []*berthv1.Resource) error {

@@ -33,15 +33,11 @@ func Commands(a *cli.App) *cobra.Command {
 func allocStatus(a *cli.App) *cobra.Command {
 	var long bool
 	var filter string
-	cmd := a.Leaf("status [ALLOC]", "Show an allocation and its tasks",
+	cmd := a.Remote("status [ALLOC]", "Show an allocation and its tasks",
 		"ALLOC is an ID or a unique prefix. Without ALLOC, lists the allocations in the namespace.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if len(args) == 1 {
-				return ShowAlloc(ctx, a, args[0])
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
+				return ShowAlloc(ctx, a, c, args[0])
 			}
 			allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Filter: filter}, (*berthv1.ListAllocsResponse).GetAllocs)
 			if err != nil {
@@ -62,11 +58,7 @@ func allocStatus(a *cli.App) *cobra.Command {
 }
 
 // ShowAlloc prints the status of an allocation.
-func ShowAlloc(ctx context.Context, a *cli.App, id string) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func ShowAlloc(ctx context.Context, a *cli.App, c *client.Client, id string) error {
 	alloc, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
 	if err != nil {
 		return err

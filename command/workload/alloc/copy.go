@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/workload/interactive"
 	"github.com/berthd/berth/internal/lib/filecopy"
@@ -16,11 +17,11 @@ import (
 // CopyCommand returns `berth cp`.
 func CopyCommand(a *cli.App) *cobra.Command {
 	var w workload
-	cmd := a.Leaf("cp SOURCE DESTINATION", "Copy a file or directory to or from a task",
+	cmd := a.Remote("cp SOURCE DESTINATION", "Copy a file or directory to or from a task",
 		"One of the two is NAME:PATH, where NAME is a session, a job or an allocation. The image needs neither tar nor a shell, and the copy has the permissions of the task's user. "+
 			"As with cp -R, the copy goes into DESTINATION if that is a directory, and SOURCE/. copies only a directory's entries. "+
 			"Links from a task that point outside the copy are skipped with a warning. Start a local path that has a colon with ./",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			from, source := splitRemote(args[0])
 			to, destination := splitRemote(args[1])
 			switch {
@@ -30,7 +31,7 @@ func CopyCommand(a *cli.App) *cobra.Command {
 				return problem.New(problem.Invalid, "", "a path is empty")
 			}
 			w.name = from + to
-			task, err := runningTask(ctx, a, &w)
+			task, err := runningTask(ctx, a, c, &w)
 			if err != nil {
 				return err
 			}
@@ -56,11 +57,7 @@ func splitRemote(arg string) (name, path string) {
 }
 
 // runningTask finds the task of a workload.
-func runningTask(ctx context.Context, a *cli.App, w *workload) (interactive.Task, error) {
-	c, err := a.API()
-	if err != nil {
-		return interactive.Task{}, err
-	}
+func runningTask(ctx context.Context, a *cli.App, c *client.Client, w *workload) (interactive.Task, error) {
 	e, err := w.resolve(ctx, c)
 	return interactive.Task{Client: c, AllocID: e.allocID, Name: e.task}, cmp.Or(err, e.down)
 }

@@ -1,8 +1,11 @@
 package alloc
 
 import (
+	"context"
+
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/internal/workload/tasktool"
 )
@@ -11,26 +14,27 @@ import (
 func DebugCommand(a *cli.App) *cobra.Command {
 	var f ExecFlags
 	var w workload
-	cmd := a.Leaf("debug NAME [COMMAND...]", "Run the tools of another image next to a running container",
+	var cmd *cobra.Command
+	cmd = a.Remote("debug NAME [COMMAND...]", "Run the tools of another image next to a running container",
 		"NAME is a job or an allocation. Starts a temporary container of -image that shares the task's processes, network, user, capabilities and volumes, and runs a shell or COMMAND in it. "+
 			"The task's files are below /proc/1/root. The image must pass the same policies as the job's, and only /tmp is writable in it. "+
-			"The container is deleted when the command exits. Exit codes and terminal handling are the same as for `berth alloc exec`.", nil)
+			"The container is deleted when the command exits. Exit codes and terminal handling are the same as for `berth alloc exec`.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if f.debugImage == "" {
+				return cli.UsageError(cmd, "missing flag -image")
+			}
+			w.name, w.task = args[0], f.Task
+			task, err := runningTask(ctx, a, c, &w)
+			if err != nil {
+				return err
+			}
+			if a.Term.Err {
+				a.Note("Starting %s next to %s.", f.debugImage, w.name)
+			}
+			f.TtyGiven, f.Task, f.Command = cmd.Flags().Changed("tty"), task.Name, append([]string{tasktool.Name, "shell"}, args[1:]...)
+			return Exec(ctx, a, c, task.AllocID, &f)
+		})
 	cmd.Annotations = map[string]string{cli.AnnotationStopAfter: "1"}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if f.debugImage == "" {
-			return cli.UsageError(cmd, "missing flag -image")
-		}
-		w.name, w.task = args[0], f.Task
-		task, err := runningTask(cmd.Context(), a, &w)
-		if err != nil {
-			return err
-		}
-		if a.Term.Err {
-			a.Note("Starting %s next to %s.", f.debugImage, w.name)
-		}
-		f.TtyGiven, f.Task, f.Command = cmd.Flags().Changed("tty"), task.Name, append([]string{tasktool.Name, "shell"}, args[1:]...)
-		return Exec(cmd.Context(), a, task.AllocID, &f)
-	}
 	cmd.Example = "  berth debug -image busybox web\n  berth debug -image registry.example/tools -task proxy web ss -ltnp"
 	cmd.Flags().StringVar(&f.debugImage, "image", "", "container `image` with the tools; required")
 	f.Register(cmd)

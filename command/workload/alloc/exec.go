@@ -27,16 +27,16 @@ type ExecFlags struct {
 
 func allocExec(a *cli.App) *cobra.Command {
 	var f ExecFlags
-	cmd := a.Leaf("exec ALLOC COMMAND...", "Run a command inside a task",
+	var cmd *cobra.Command
+	cmd = a.Remote("exec ALLOC COMMAND...", "Run a command inside a task",
 		"All arguments after ALLOC and its flags form the command. Exits with the command's exit code, or 128+n if signal n killed it. "+
 			"-i is on by default, and so is -t on a terminal. Disable them with -i=false and -t=false.",
-		nil)
+		func(ctx context.Context, c *client.Client, args []string) error {
+			f.TtyGiven = cmd.Flags().Changed("tty")
+			f.Command = args[1:]
+			return Exec(ctx, a, c, args[0], &f)
+		})
 	cmd.Annotations = map[string]string{cli.AnnotationStopAfter: "1"}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		f.TtyGiven = cmd.Flags().Changed("tty")
-		f.Command = args[1:]
-		return Exec(cmd.Context(), a, args[0], &f)
-	}
 	cmd.Example = "  berth alloc exec 8f3a sh\n  berth alloc exec -task server 8f3a cat /etc/hostname\n  tar c . | berth alloc exec 8f3a tar x -C /local"
 	f.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
@@ -53,16 +53,12 @@ func (f *ExecFlags) Register(cmd *cobra.Command) {
 }
 
 // Exec runs a command in a task of an allocation.
-func Exec(ctx context.Context, a *cli.App, allocID string, f *ExecFlags) error {
+func Exec(ctx context.Context, a *cli.App, c *client.Client, allocID string, f *ExecFlags) error {
 	if !f.TtyGiven {
 		f.tty = a.Term.In && a.Term.Out && f.interactive
 	}
 	if f.tty && f.TtyGiven && !a.Term.In {
 		return problem.New(problem.Invalid, "-t", "standard input is not a terminal").WithRemedy("omit -t")
-	}
-	c, err := a.API()
-	if err != nil {
-		return err
 	}
 	start := &berthv1.ExecStart{AllocId: allocID, Task: f.Task, Command: f.Command, Tty: f.tty, User: f.user, Env: map[string]string{}}
 	start.DebugImage, start.Tool = f.debugImage, f.debugImage != ""

@@ -27,15 +27,11 @@ const forwardWait = 30 * time.Second
 func PortForwardCommand(a *cli.App) *cobra.Command {
 	var w workload
 	var address string
-	cmd := a.Leaf("port-forward NAME PORT...", "Forward local TCP ports to a VM or task",
+	cmd := a.Remote("port-forward NAME PORT...", "Forward local TCP ports to a VM or task",
 		"NAME is a VM, a job or an allocation. PORT is REMOTE, LOCAL:REMOTE, or :REMOTE for a free local port. The job need not declare the remote port. "+
 			"Connections go through the API, so the workload needs no public address. New connections follow it through restarts and moves. Runs until you press Ctrl-C.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			ports, err := parsePortPairs(args[1:])
-			if err != nil {
-				return err
-			}
-			c, err := a.API()
 			if err != nil {
 				return err
 			}

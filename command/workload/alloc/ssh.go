@@ -36,11 +36,13 @@ const defaultSSHWait = 90 * time.Second
 // SSHCommand returns `berth ssh`.
 func SSHCommand(a *cli.App) *cobra.Command {
 	var f sshFlags
-	cmd := a.Leaf("ssh NAME [COMMAND...]", "Log in to a VM or task with ssh",
+	cmd := a.Remote("ssh NAME [COMMAND...]", "Log in to a VM or task with ssh",
 		"NAME is a VM, a job or an allocation, and may start with USER@. The default user is the first that cloud-init creates, or that of a built-in cloud image. "+
 			"Runs your own ssh, and connects it through the API, so the VM needs no public address. A session of `berth shell` needs neither sshd nor a key. Exits with ssh's exit code.\n\n"+
 			"With -config, prints a block for ~/.ssh/config, with which ssh, scp, rsync and editors reach the VM as NAME.NAMESPACE.berth.",
-		func(ctx context.Context, args []string) error { return ssh(ctx, a, &f, args[0], args[1:]) })
+		func(ctx context.Context, c *client.Client, args []string) error {
+			return ssh(ctx, a, c, &f, args[0], args[1:])
+		})
 	cmd.Annotations = map[string]string{cli.AnnotationStopAfter: "1"}
 	cmd.Example = "  berth ssh db\n  berth ssh root@db -- systemctl status postgresql\n  berth ssh -i ~/.ssh/work -o ForwardAgent=yes db\n  berth ssh -config db > ~/.ssh/db.conf"
 	flags := cmd.Flags()
@@ -57,7 +59,7 @@ func SSHCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func ssh(ctx context.Context, a *cli.App, f *sshFlags, name string, command []string) error {
+func ssh(ctx context.Context, a *cli.App, c *client.Client, f *sshFlags, name string, command []string) error {
 	at := strings.LastIndexByte(name, '@')
 	user := name[:max(at, 0)]
 	switch f.name = name[at+1:]; {
@@ -67,10 +69,6 @@ func ssh(ctx context.Context, a *cli.App, f *sshFlags, name string, command []st
 		return problem.New(problem.Invalid, "", "-config, -stdio and a command exclude each other")
 	case f.port == 0:
 		return problem.New(problem.Invalid, "-port", "invalid port 0")
-	}
-	c, err := a.API()
-	if err != nil {
-		return err
 	}
 	e, err := f.resolve(ctx, c)
 	if err != nil {

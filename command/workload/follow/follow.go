@@ -63,15 +63,11 @@ func Version(ctx context.Context, a *cli.App, c *client.Client, name string, r *
 	if err != nil {
 		return err
 	}
-	return Follow(ctx, a, job, r, w)
+	return Follow(ctx, a, c, job, r, w)
 }
 
 // Follow watches a submitted job until it is ready, fails or is blocked.
-func Follow(ctx context.Context, a *cli.App, job *berthv1.Job, r *berthv1.RegisterJobResponse, w *WatchFlags) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func Follow(ctx context.Context, a *cli.App, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, w *WatchFlags) (err error) {
 	if w.Follow {
 		return runToCompletion(ctx, a, c, job, r, w.Wait)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/problem"
 )
@@ -103,17 +104,17 @@ func changed(flags *pflag.FlagSet, except ...string) (names []string) {
 
 // SessionCommands returns `berth session`.
 func SessionCommands(a *cli.App) *cobra.Command {
-	attach := a.Leaf("attach NAME", "Attach to the terminal of a session", "Detaches any other client. Press Ctrl-] to detach from a named session.",
-		func(ctx context.Context, args []string) error {
-			s, err := findSession(ctx, a, args[0])
+	attach := a.Remote("attach NAME", "Attach to the terminal of a session", "Detaches any other client. Press Ctrl-] to detach from a named session.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			s, err := findSession(ctx, a, c, args[0])
 			if err != nil {
 				return err
 			}
 			return s.use(ctx, &options{terminal: a.Term.In && a.Term.Out})
 		})
-	stop := a.Leaf("stop NAME", "Stop a session and release its resources", "Files outside volumes and shared directories are lost.",
-		func(ctx context.Context, args []string) error {
-			s, err := findSession(ctx, a, args[0])
+	stop := a.Remote("stop NAME", "Stop a session and release its resources", "Files outside volumes and shared directories are lost.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			s, err := findSession(ctx, a, c, args[0])
 			if err == nil {
 				err = s.stop(ctx)
 			}

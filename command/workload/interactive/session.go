@@ -47,11 +47,7 @@ func TaskOf(job *berthv1.Job) string {
 	return job.WithoutInjected().GetGroups()[0].GetTasks()[0].GetName()
 }
 
-func findSession(ctx context.Context, a *cli.App, name string) (*session, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func findSession(ctx context.Context, a *cli.App, c *client.Client, name string) (*session, error) {
 	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name})
 	if problem.Is(err, problem.NotFound) || err == nil && job.GetSession() == nil {
 		err = noSession(name)

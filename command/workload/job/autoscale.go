@@ -7,17 +7,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // showScalingStatus prints the autoscaler's current decisions and the past changes, with their inputs.
-func showScalingStatus(ctx context.Context, a *cli.App, job string) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func showScalingStatus(ctx context.Context, a *cli.App, c *client.Client, job string) error {
 	r, err := c.Jobs.ListScalingEvents(ctx, &berthv1.ListScalingEventsRequest{Job: job})
 	if err != nil {
 		return err

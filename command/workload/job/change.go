@@ -56,10 +56,32 @@ func jobScale(a *cli.App) *cobra.Command {
 	var check checkFlag
 	var reason string
 	var events, status bool
-	cmd := a.Leaf("scale JOB [GROUP] COUNT", "Change the instance count of a group",
+	var cmd *cobra.Command
+	cmd = a.Remote("scale JOB [GROUP] COUNT", "Change the instance count of a group",
 		"GROUP is optional if the job has one group. If the group has a scaling block, COUNT must be between its min and max.\n"+
 			"An autoscaled group gets the count without a new job version, and the autoscaler continues from it.\n"+
-			"`berth job scale -events JOB` shows the last 20 changes of each group. `berth job scale -status JOB` also shows the autoscaler's decisions and their inputs.", nil)
+			"`berth job scale -events JOB` shows the last 20 changes of each group. `berth job scale -status JOB` also shows the autoscaler's decisions and their inputs.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if status {
+				return showScalingStatus(ctx, a, c, args[0])
+			}
+			if events {
+				return showScalingEvents(ctx, a, c, args[0])
+			}
+			n, err := follow.ParseCount(args[len(args)-1])
+			if err != nil {
+				return err
+			}
+			req := &berthv1.ScaleJobRequest{Job: args[0], Count: n, Check: check.isSet(cmd), CheckRevision: check.revision, Reason: reason}
+			if len(args) == 3 {
+				req.Group = args[1]
+			}
+			r, err := c.Jobs.ScaleJob(ctx, req)
+			if err != nil {
+				return err
+			}
+			return follow.Version(ctx, a, c, args[0], r, &w)
+		})
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if (events || status) && len(args) == 1 {
 			return nil
@@ -75,32 +97,6 @@ func jobScale(a *cli.App) *cobra.Command {
 		}
 		return nil
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx := cmd.Context()
-		if status {
-			return showScalingStatus(ctx, a, args[0])
-		}
-		if events {
-			return showScalingEvents(ctx, a, args[0])
-		}
-		n, err := follow.ParseCount(args[len(args)-1])
-		if err != nil {
-			return err
-		}
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		req := &berthv1.ScaleJobRequest{Job: args[0], Count: n, Check: check.isSet(cmd), CheckRevision: check.revision, Reason: reason}
-		if len(args) == 3 {
-			req.Group = args[1]
-		}
-		r, err := c.Jobs.ScaleJob(ctx, req)
-		if err != nil {
-			return err
-		}
-		return follow.Version(ctx, a, c, args[0], r, &w)
-	}
 	cmd.Flags().StringVar(&reason, "reason", "", "`text` to record with the change")
 	cmd.Flags().BoolVar(&status, "status", false, "show the autoscaler's decisions and their inputs")
 	cmd.Flags().BoolVar(&events, "events", false, "show the scaling history")
@@ -110,11 +106,7 @@ func jobScale(a *cli.App) *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-func showScalingEvents(ctx context.Context, a *cli.App, job string) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func showScalingEvents(ctx context.Context, a *cli.App, c *client.Client, job string) error {
 	r, err := c.Jobs.ListScalingEvents(ctx, &berthv1.ListScalingEventsRequest{Job: job})
 	if err != nil {
 		return err
@@ -132,19 +124,15 @@ func (f *checkFlag) register(cmd *cobra.Command) {
 func (f *checkFlag) isSet(cmd *cobra.Command) bool { return cmd.Flags().Changed("check-index") }
 
 func jobEval(a *cli.App) *cobra.Command {
-	cmd := a.Remote("eval JOB", "Re-evaluate a job",
+	cmd := cli.Query(a, "eval JOB", "Re-evaluate a job",
 		"Runs the scheduler for the job and prints the result. Use this after a change that Berth cannot detect.",
-		func(ctx context.Context, c *client.Client, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.Evaluation, error) {
 			r, err := c.Jobs.EvaluateJob(ctx, &berthv1.EvaluateJobRequest{Job: args[0]})
 			if err != nil {
-				return err
+				return nil, err
 			}
-			e, err := c.WaitEvaluation(ctx, r.GetEvaluationId())
-			if err != nil {
-				return err
-			}
-			return a.Show(e, func() error { queue.PrintEvaluation(a, e); return nil })
-		})
+			return c.WaitEvaluation(ctx, r.GetEvaluationId())
+		}, func(e *berthv1.Evaluation) error { queue.PrintEvaluation(a, e); return nil })
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return a.WithOutput(cmd)
+	return cmd
 }

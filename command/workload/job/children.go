@@ -102,7 +102,7 @@ func followChild(ctx context.Context, a *cli.App, c *client.Client, name, evalID
 	if repeated && !w.Follow { // with -follow, standard output carries only the job's output
 		a.Printf("Already dispatched with this token.\n")
 	}
-	return follow.Follow(ctx, a, job, &berthv1.RegisterJobResponse{EvaluationId: evalID, Version: job.GetVersion()}, w)
+	return follow.Follow(ctx, a, c, job, &berthv1.RegisterJobResponse{EvaluationId: evalID, Version: job.GetVersion()}, w)
 }
 
 func jobPeriodic(a *cli.App) *cobra.Command {
@@ -130,20 +130,14 @@ func periodicForce(a *cli.App) *cobra.Command {
 }
 
 func periodicList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list", "List periodic jobs and their next run times", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Filter: "scheduled == true"}, (*berthv1.ListJobsResponse).GetJobs)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, jobs, func() error {
-			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, ui.Column{Title: "STATUS"}, ui.Column{Title: "NEXT"}, ui.Column{Title: "IN", Right: true})
-			for _, j := range jobs {
-				t.Add(j.GetName(), a.NamespaceCell(j.GetNamespace()), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())), cli.LocalTime(j.GetNextScheduled()), cli.FormatUntil(j.GetNextScheduled()))
-			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+	return cli.List(a, "list", "List periodic jobs and their next run times", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.JobSummary, error) {
+		return client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Filter: "scheduled == true"}, (*berthv1.ListJobsResponse).GetJobs)
+	}, cli.Table[*berthv1.JobSummary]{
+		Columns: []ui.Column{{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, {Title: "STATUS"}, {Title: "NEXT"}, {Title: "IN", Right: true}},
+		Row: func(j *berthv1.JobSummary) []any {
+			return []any{j.GetName(), a.NamespaceCell(j.GetNamespace()), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())), cli.LocalTime(j.GetNextScheduled()), cli.FormatUntil(j.GetNextScheduled())}
+		},
+	}.Printer(a))
 }
 
 // printParent explains how a periodic or parameterized job is launched.

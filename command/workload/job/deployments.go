@@ -195,18 +195,15 @@ func printDeploymentResult(a *cli.App, d *berthv1.Deployment) {
 
 func deploymentActionCommand(a *cli.App, name, short, long string, action berthv1.DeploymentAction) *cobra.Command {
 	var groups []string
-	cmd := a.Remote(name+" DEPLOYMENT", short, long, func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.Query(a, name+" DEPLOYMENT", short, long, func(ctx context.Context, c *client.Client, args []string) (*berthv1.Deployment, error) {
 		r, err := c.Deployments.ChangeDeployment(ctx, &berthv1.ChangeDeploymentRequest{DeploymentId: args[0], Action: action, Groups: groups})
-		if err != nil {
-			return err
-		}
-		return a.Show(r.GetDeployment(), func() error { printDeploymentChange(a, action, r.GetDeployment()); return nil })
-	})
+		return r.GetDeployment(), err
+	}, func(deployment *berthv1.Deployment) error { printDeploymentChange(a, action, deployment); return nil })
 	if action == berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
 		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default: all)")
 	}
 	cmd.ValidArgsFunction = completeDeployments(a)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 // printDeploymentChange confirms an action. It omits instance counts, which the action does not

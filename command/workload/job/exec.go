@@ -1,8 +1,11 @@
 package job
 
 import (
+	"context"
+
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/workload/alloc"
 	"github.com/berthd/berth/command/workload/follow"
@@ -12,31 +15,27 @@ import (
 func ExecCommand(a *cli.App) *cobra.Command {
 	var f alloc.ExecFlags
 	var selected follow.InstanceFlags
-	cmd := a.Leaf("exec JOB COMMAND...", "Run a command inside a job's task",
+	var cmd *cobra.Command
+	cmd = a.Remote("exec JOB COMMAND...", "Run a command inside a job's task",
 		"Uses the first running instance that matches -group, -index and -task. All arguments after JOB and its flags form the command. "+
-			"Exit codes and terminal handling are the same as for `berth alloc exec`.", nil)
+			"Exit codes and terminal handling are the same as for `berth alloc exec`.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			f.TtyGiven, f.Command = cmd.Flags().Changed("tty"), args[1:]
+			job, err := follow.JobOrLatestRun(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			allocs, err := selected.Running(ctx, c, job, f.Task)
+			if err != nil {
+				return err
+			}
+			first := allocs[0]
+			if len(allocs) > 1 && a.Term.Err {
+				a.Note("Using %s on %s. Choose another instance with -group and -index.", cli.InstanceName(first), cli.NodeLabel(first.GetNodeName(), first.GetNodeId()))
+			}
+			return alloc.Exec(ctx, a, c, first.GetId(), &f)
+		})
 	cmd.Annotations = map[string]string{cli.AnnotationStopAfter: "1"}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx := cmd.Context()
-		f.TtyGiven, f.Command = cmd.Flags().Changed("tty"), args[1:]
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
-		job, err := follow.JobOrLatestRun(ctx, c, args[0])
-		if err != nil {
-			return err
-		}
-		allocs, err := selected.Running(ctx, c, job, f.Task)
-		if err != nil {
-			return err
-		}
-		first := allocs[0]
-		if len(allocs) > 1 && a.Term.Err {
-			a.Note("Using %s on %s. Choose another instance with -group and -index.", cli.InstanceName(first), cli.NodeLabel(first.GetNodeName(), first.GetNodeId()))
-		}
-		return alloc.Exec(ctx, a, first.GetId(), &f)
-	}
 	f.Register(cmd)
 	selected.Register(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs

@@ -34,13 +34,13 @@ func Commands(a *cli.App) *cobra.Command {
 
 func jobStatus(a *cli.App) *cobra.Command {
 	var long, owned bool
-	cmd := a.Leaf("status [JOB]", "Show a job and its allocations",
+	cmd := a.Remote("status [JOB]", "Show a job and its allocations",
 		"Shows the job's health, groups and allocations, and why any instances are not placed. Without JOB, lists the jobs in the namespace.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if len(args) == 0 {
-				return listJobs(ctx, a, owned)
+				return listJobs(ctx, a, c, owned)
 			}
-			return showJob(ctx, a, args[0], long)
+			return showJob(ctx, a, c, args[0], long)
 		})
 	cli.RegisterLong(cmd, &long)
 	cmd.Flags().BoolVar(&owned, "owned", false, "also list the jobs that resources own, such as the replicas of load balancers")
@@ -48,11 +48,7 @@ func jobStatus(a *cli.App) *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-func listJobs(ctx context.Context, a *cli.App, owned bool) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func listJobs(ctx context.Context, a *cli.App, c *client.Client, owned bool) error {
 	jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Owned: owned}, (*berthv1.ListJobsResponse).GetJobs)
 	if err != nil {
 		return err
@@ -100,11 +96,7 @@ func nonZero(n uint32) ui.Cell {
 	return ui.Cell{Text: fmt.Sprint(n), Style: ui.Warn}
 }
 
-func showJob(ctx context.Context, a *cli.App, name string, long bool) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func showJob(ctx context.Context, a *cli.App, c *client.Client, name string, long bool) error {
 	s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Job: name})
 	if err != nil {
 		return err
@@ -207,23 +199,20 @@ func printGroups(a *cli.App, s *berthv1.JobStatus) error {
 
 func jobHistory(a *cli.App) *cobra.Command {
 	var diff bool
-	cmd := a.Remote("history JOB", "Show the versions of a job", "Lists the newest version first.",
-		func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.List(a, "history JOB", "Show the versions of a job", "Lists the newest version first.",
+		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.JobVersion, error) {
 			r, err := c.Jobs.GetJobHistory(ctx, &berthv1.GetJobHistoryRequest{Job: args[0], Diff: diff})
-			if err != nil {
-				return err
+			return r.GetVersions(), err
+		}, func(versions []*berthv1.JobVersion) error {
+			for _, v := range versions {
+				a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()), security.ByAuthor(v.GetJob().GetModifiedBy()))
+				a.PrintDiff(v.GetDiff())
 			}
-			return cli.ShowList(a, r.GetVersions(), func() error {
-				for _, v := range r.GetVersions() {
-					a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()), security.ByAuthor(v.GetJob().GetModifiedBy()))
-					a.PrintDiff(v.GetDiff())
-				}
-				return nil
-			})
+			return nil
 		})
 	cmd.Flags().BoolVar(&diff, "diff", false, "show the changes in each version")
 	cmd.ValidArgsFunction = a.CompleteJobs
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func jobInspect(a *cli.App) *cobra.Command {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/workload/follow"
 	"github.com/berthd/berth/problem"
@@ -17,21 +18,17 @@ func LogsCommand(a *cli.App) *cobra.Command {
 	var selected follow.InstanceFlags
 	var req berthv1.LogsRequest
 	var cmd *cobra.Command
-	cmd = a.Leaf("logs JOB [TASK]", "Print the output of a job's tasks",
+	cmd = a.Remote("logs JOB [TASK]", "Print the output of a job's tasks",
 		"Prints the last 10 KiB of each task's standard output and standard error, to the corresponding stream. If several tasks are selected, "+
 			"each line starts with its instance and task. For a periodic or parameterized job, shows the latest run.\n"+
 			fmt.Sprintf("With -f, also streams instances that start later, up to %d tasks at a time, until the job finishes. ", follow.MaxFollowedTasks)+
 			"An interrupted stream continues where it stopped if its node is reachable again within 5 minutes.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			if req.GetTailLines() < 0 {
 				return problem.New(problem.Invalid, "-tail", "the number of lines must not be negative")
 			}
 			if len(args) > 1 {
 				req.Task = args[1]
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			job, err := follow.JobOrLatestRun(ctx, c, args[0])
 			if err != nil {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/workload/follow"
 	"github.com/berthd/berth/problem"
@@ -15,9 +16,9 @@ func jobRevert(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var check checkFlag
 	var cmd *cobra.Command
-	cmd = a.Leaf("revert JOB [VERSION]", "Revert a job to an earlier version",
+	cmd = a.Remote("revert JOB [VERSION]", "Revert a job to an earlier version",
 		"Submits VERSION again as a new version, and watches it like `berth job run`. VERSION defaults to the latest earlier version that deployed successfully.",
-		func(ctx context.Context, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			q := &berthv1.RevertJobRequest{Job: args[0], Check: check.isSet(cmd), CheckRevision: check.revision}
 			if len(args) == 2 {
 				n, err := follow.ParseCount(args[1])
@@ -26,10 +27,6 @@ func jobRevert(a *cli.App) *cobra.Command {
 						WithRemedy("list the versions with: %s %s", problem.Command("berth job history"), args[0])
 				}
 				q.Version = uint64(n)
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			r, err := c.Jobs.RevertJob(ctx, q)
 			if err != nil {

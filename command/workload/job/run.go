@@ -156,5 +156,5 @@ func reportSubmission(ctx context.Context, a *cli.App, c *client.Client, job *be
 		printParent(a, job, s)
 		return nil
 	}
-	return follow.Follow(ctx, a, job, r, w)
+	return follow.Follow(ctx, a, c, job, r, w)
 }

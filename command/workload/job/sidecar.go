@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/core/resource"
@@ -50,27 +51,19 @@ func revertSidecar(r *berthv1.Resource, spec *berthv1.Sidecar) error {
 	return nil
 }
 
-func getSidecar(ctx context.Context, a *cli.App, name string) (*berthv1.Resource, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func getSidecar(ctx context.Context, a *cli.App, c *client.Client, name string) (*berthv1.Resource, error) {
 	return c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: workloadkind.Sidecar.Name, Name: name})
 }
 
 // sidecarChange returns a command that edits a sidecar's spec with check-and-set.
 func sidecarChange(a *cli.App, use, short, long, done string, edit func(*berthv1.Resource, *berthv1.Sidecar) error) *cobra.Command {
-	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error {
-		r, err := getSidecar(ctx, a, args[0])
+	cmd := a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
+		r, err := getSidecar(ctx, a, c, args[0])
 		if err != nil {
 			return err
 		}
 		spec := workloadkind.Sidecar.Spec(r)
 		if err := edit(r, spec); err != nil {
-			return err
-		}
-		c, err := a.API()
-		if err != nil {
 			return err
 		}
 		resp, err := c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{
@@ -88,8 +81,8 @@ func sidecarChange(a *cli.App, use, short, long, done string, edit func(*berthv1
 }
 
 func sidecarStatus(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("status NAME", "Show the progress of a sidecar's update", "Lists the first 20 jobs that are being updated or are blocked.", func(ctx context.Context, args []string) error {
-		r, err := getSidecar(ctx, a, args[0])
+	cmd := a.Remote("status NAME", "Show the progress of a sidecar's update", "Lists the first 20 jobs that are being updated or are blocked.", func(ctx context.Context, c *client.Client, args []string) error {
+		r, err := getSidecar(ctx, a, c, args[0])
 		if err != nil {
 			return err
 		}

@@ -47,27 +47,28 @@ type taskUsage struct {
 func TopCommand(a *cli.App) *cobra.Command {
 	var long bool
 	var node, order string
-	cmd := a.Leaf("top [JOB]", "Show the CPU and memory usage of running tasks",
-		fmt.Sprintf("Measures the tasks of JOB, or of the whole namespace, for one second. CPU is in millicores. At most %d allocations are measured.", maxMeasured), nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if order != "cpu" && order != "memory" && order != "name" {
-			return cli.UsageError(cmd, "invalid -sort %q; use cpu, memory or name", order)
-		}
-		rows, err := measureAll(cmd.Context(), a, args, node)
-		if err != nil {
-			return err
-		}
-		slices.SortStableFunc(rows, func(x, y taskUsage) int {
-			switch order {
-			case "cpu":
-				return cmp.Compare(y.CPUMilli, x.CPUMilli)
-			case "memory":
-				return cmp.Compare(y.MemoryBytes, x.MemoryBytes)
+	var cmd *cobra.Command
+	cmd = a.Remote("top [JOB]", "Show the CPU and memory usage of running tasks",
+		fmt.Sprintf("Measures the tasks of JOB, or of the whole namespace, for one second. CPU is in millicores. At most %d allocations are measured.", maxMeasured),
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if order != "cpu" && order != "memory" && order != "name" {
+				return cli.UsageError(cmd, "invalid -sort %q; use cpu, memory or name", order)
 			}
-			return 0
+			rows, err := measureAll(ctx, a, c, args, node)
+			if err != nil {
+				return err
+			}
+			slices.SortStableFunc(rows, func(x, y taskUsage) int {
+				switch order {
+				case "cpu":
+					return cmp.Compare(y.CPUMilli, x.CPUMilli)
+				case "memory":
+					return cmp.Compare(y.MemoryBytes, x.MemoryBytes)
+				}
+				return 0
+			})
+			return printUsage(a, rows, long)
 		})
-		return printUsage(a, rows, long)
-	}
 	cmd.Flags().StringVar(&node, "node", "", "measure only the tasks on this `node`")
 	cmd.Flags().StringVar(&order, "sort", "cpu", "sort by `key`: cpu, memory or name")
 	cli.RegisterLong(cmd, &long)
@@ -77,11 +78,7 @@ func TopCommand(a *cli.App) *cobra.Command {
 
 // measureAll returns the usage of the selected tasks, by name. An allocation that cannot be
 // measured is a warning, unless none can.
-func measureAll(ctx context.Context, a *cli.App, args []string, node string) ([]taskUsage, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func measureAll(ctx context.Context, a *cli.App, c *client.Client, args []string, node string) ([]taskUsage, error) {
 	req := &berthv1.ListAllocsRequest{Filter: `status == "running"`}
 	if node != "" {
 		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: node})

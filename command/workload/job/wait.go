@@ -25,16 +25,12 @@ var errWaitTimedOut = errors.New("the wait timed out")
 
 func jobWait(a *cli.App) *cobra.Command {
 	var timeout time.Duration
-	cmd := a.Leaf("wait JOB...", "Wait for batch jobs to finish",
+	cmd := a.Remote("wait JOB...", "Wait for batch jobs to finish",
 		"Prints the result of each job. Exits with 0 if all have completed, with 1 if any has failed or was stopped, and with 124 after -timeout. "+
 			"Retries and time in the queue are part of the wait. The jobs are not affected by a timeout or by Ctrl-C.",
-		func(ctx context.Context, names []string) error {
+		func(ctx context.Context, c *client.Client, names []string) error {
 			if timeout < 0 {
 				return problem.New(problem.Invalid, "-timeout", "the timeout cannot be negative").WithRemedy("use 0 to wait indefinitely")
-			}
-			c, err := a.API()
-			if err != nil {
-				return err
 			}
 			for _, name := range names {
 				if err := checkFinishes(ctx, c, name); err != nil {

@@ -25,32 +25,24 @@ func EvalCommands(a *cli.App) *cobra.Command {
 }
 
 func evalStatus(a *cli.App) *cobra.Command {
-	cmd := a.Remote("status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			e, err := c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: args[0]})
-			if err != nil {
-				return err
-			}
-			return a.Show(e, func() error { PrintEvaluation(a, e); return nil })
-		})
+	cmd := cli.Query(a, "status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.Evaluation, error) {
+			return c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: args[0]})
+		}, func(e *berthv1.Evaluation) error { PrintEvaluation(a, e); return nil })
 	cmd.ValidArgsFunction = a.CompleteEvaluations
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func evalList(a *cli.App) *cobra.Command {
 	var long bool
 	var job string
-	cmd := a.Remote("list", "List evaluations", "",
-		func(ctx context.Context, c *client.Client, _ []string) error {
-			evals, err := client.All(ctx, c.Evaluations.ListEvaluations, &berthv1.ListEvaluationsRequest{Job: job}, (*berthv1.ListEvaluationsResponse).GetEvaluations)
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a, evals, func() error { return printEvaluations(a, evals, long) })
-		})
+	cmd := cli.List(a, "list", "List evaluations", "",
+		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Evaluation, error) {
+			return client.All(ctx, c.Evaluations.ListEvaluations, &berthv1.ListEvaluationsRequest{Job: job}, (*berthv1.ListEvaluationsResponse).GetEvaluations)
+		}, func(evals []*berthv1.Evaluation) error { return printEvaluations(a, evals, long) })
 	cmd.Flags().StringVar(&job, "job", "", "list only the evaluations of this `job`")
 	cli.RegisterLong(cmd, &long)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) error {
@@ -108,24 +100,20 @@ func FormatOutcome(g *berthv1.GroupOutcome) string {
 
 // ExplainCommand returns `berth explain`.
 func ExplainCommand(a *cli.App) *cobra.Command {
-	cmd := a.Leaf("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
+	cmd := a.Remote("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
 		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. For a finished evaluation, shows the original result.",
-		func(ctx context.Context, args []string) error {
-			e, err := findEvaluation(ctx, a, args[0])
+		func(ctx context.Context, c *client.Client, args []string) error {
+			e, err := findEvaluation(ctx, a, c, args[0])
 			if err != nil {
 				return err
 			}
-			return a.Show(e, func() error { return printExplainResult(ctx, a, e) })
+			return a.Show(e, func() error { return printExplainResult(ctx, a, c, e) })
 		})
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return a.WithOutput(cmd)
 }
 
-func findEvaluation(ctx context.Context, a *cli.App, name string) (*berthv1.Evaluation, error) {
-	c, err := a.API()
-	if err != nil {
-		return nil, err
-	}
+func findEvaluation(ctx context.Context, a *cli.App, c *client.Client, name string) (*berthv1.Evaluation, error) {
 	e, err := c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Job: name})
 	if err == nil || !problem.Is(err, problem.NotFound) {
 		return e, err
@@ -140,17 +128,17 @@ func findEvaluation(ctx context.Context, a *cli.App, name string) (*berthv1.Eval
 	return e, nil
 }
 
-func printExplainResult(ctx context.Context, a *cli.App, e *berthv1.Evaluation) error {
+func printExplainResult(ctx context.Context, a *cli.App, c *client.Client, e *berthv1.Evaluation) error {
 	job, evaluatedAt := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
 		a.Printf("%s has not been evaluated yet.\n", job)
 	case berthv1.Evaluation_complete:
-		if found, err := printFailed(ctx, a, e); found || err != nil {
+		if found, err := printFailed(ctx, a, c, e); found || err != nil {
 			return err
 		}
 		a.Printf("%s: %s (evaluated %s).\n", job, follow.DescribeUnblocked(ctx, a, e), evaluatedAt)
-		return printBatchFailures(ctx, a, e)
+		return printBatchFailures(ctx, a, c, e)
 	case berthv1.Evaluation_superseded:
 		PrintEvaluation(a, e)
 	case berthv1.Evaluation_failed:
@@ -170,11 +158,7 @@ func PrintFailedEvaluation(a *cli.App, e *berthv1.Evaluation) {
 
 // printFailed prints the failed allocations of an evaluation's job that will be rescheduled, and
 // reports whether there are any.
-func printFailed(ctx context.Context, a *cli.App, e *berthv1.Evaluation) (found bool, err error) {
-	c, err := a.API()
-	if err != nil {
-		return false, err
-	}
+func printFailed(ctx context.Context, a *cli.App, c *client.Client, e *berthv1.Evaluation) (found bool, err error) {
 	allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Job: e.GetJob(), Namespace: e.GetNamespace(), Filter: `status == "failed"`}, (*berthv1.ListAllocsResponse).GetAllocs)
 	for _, alloc := range allocs {
 		if at := cli.RescheduleTime(alloc); at != nil {
@@ -187,11 +171,7 @@ func printFailed(ctx context.Context, a *cli.App, e *berthv1.Evaluation) (found 
 
 // printBatchFailures prints the failed instances of an evaluation's job, if it is a batch job that
 // has not changed since the evaluation.
-func printBatchFailures(ctx context.Context, a *cli.App, e *berthv1.Evaluation) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func printBatchFailures(ctx context.Context, a *cli.App, c *client.Client, e *berthv1.Evaluation) error {
 	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: e.GetNamespace(), Job: e.GetJob()})
 	if problem.Is(err, problem.NotFound) {
 		return nil // an evaluation can outlive its job

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -18,27 +19,24 @@ import (
 // Command returns `berth queue`.
 func Command(a *cli.App) *cobra.Command {
 	var limit uint32
-	cmd := a.Leaf("queue", "Show the waiting jobs in order, and each namespace's share",
+	var cmd *cobra.Command
+	cmd = a.Remote("queue", "Show the waiting jobs in order, and each namespace's share",
 		"Jobs are listed in the order in which they are offered free capacity, with the reason why each is waiting. "+
 			"With a half-life of past use, ORDER names the rule that puts a job behind the previous one, and the shares include past use and users. "+
-			"Without -namespace, the list covers every namespace that you may read. For details about one job, run `berth explain JOB`.", nil)
+			"Without -namespace, the list covers every namespace that you may read. For details about one job, run `berth explain JOB`.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			req := &berthv1.GetQueueRequest{Limit: limit}
+			if !cmd.Flags().Changed("namespace") {
+				req.Namespace = "*"
+			}
+			return showQueue(ctx, a, c, req)
+		})
 	cmd.Example = "  berth queue\n  berth queue -namespace research -json"
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		req := &berthv1.GetQueueRequest{Limit: limit}
-		if !cmd.Flags().Changed("namespace") {
-			req.Namespace = "*"
-		}
-		return showQueue(cmd.Context(), a, req)
-	}
 	cmd.Flags().Uint32Var(&limit, "limit", 100, "list at most this `number` of jobs, up to 10000")
 	return a.WithOutput(cmd)
 }
 
-func showQueue(ctx context.Context, a *cli.App, req *berthv1.GetQueueRequest) error {
-	c, err := a.API()
-	if err != nil {
-		return err
-	}
+func showQueue(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.GetQueueRequest) error {
 	q, err := c.Evaluations.GetQueue(ctx, req)
 	if err != nil {
 		return err

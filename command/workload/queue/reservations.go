@@ -24,28 +24,19 @@ func ReservationCommands(a *cli.App) *cobra.Command {
 }
 
 func reservationList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list", "List reservations", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := client.All(ctx, c.Reservations.ListReservations, &berthv1.ListReservationsRequest{}, (*berthv1.ListReservationsResponse).GetReservations)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, list, func() error {
-			if len(list) == 0 {
-				a.Printf("No reservations. Create one with: berth reservation create NAME\n")
-				return nil
+	return cli.List(a, "list", "List reservations", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Reservation, error) {
+		return client.All(ctx, c.Reservations.ListReservations, &berthv1.ListReservationsRequest{}, (*berthv1.ListReservationsResponse).GetReservations)
+	}, cli.Table[*berthv1.Reservation]{
+		Empty:   "No reservations. Create one with: berth reservation create NAME",
+		Columns: []ui.Column{{Title: "RESERVATION"}, {Title: "ACTIVE"}, {Title: "NODES", Right: true}, {Title: "FOR", Shrink: 10}, {Title: "DESCRIPTION", Shrink: 11, Drop: 1}},
+		Row: func(r *berthv1.Reservation) []any {
+			active := formatPeriod(r, time.Now())
+			if r.GetSchedule() != nil {
+				active += " (recurs)"
 			}
-			t := ui.NewTable(ui.Column{Title: "RESERVATION"}, ui.Column{Title: "ACTIVE"}, ui.Column{Title: "NODES", Right: true}, ui.Column{Title: "FOR", Shrink: 10}, ui.Column{Title: "DESCRIPTION", Shrink: 11, Drop: 1})
-			for _, r := range list {
-				active := formatPeriod(r, time.Now())
-				if r.GetSchedule() != nil {
-					active += " (recurs)"
-				}
-				t.Add(r.GetName(), active, len(r.GetNodeIds()), usersOf(r), r.GetDescription())
-			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+			return []any{r.GetName(), active, len(r.GetNodeIds()), usersOf(r), r.GetDescription()}
+		},
+	}.Printer(a))
 }
 
 // formatPeriod describes when a reservation is active.
@@ -147,8 +138,8 @@ func reservationCreate(a *cli.App) *cobra.Command {
 	var jobs, namespaces, constraints []string
 	var count uint32
 	schedule := &berthv1.ReservationSchedule{}
-	cmd := a.Leaf("create NAME [NODE...]", "Create a reservation", reservationHelp, nil)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	var cmd *cobra.Command
+	cmd = a.Leaf("create NAME [NODE...]", "Create a reservation", reservationHelp, func(ctx context.Context, args []string) error {
 		q := &berthv1.CreateReservationRequest{Count: count, NodePool: pool, Reservation: &berthv1.Reservation{
 			Name: args[0], Description: description, NodeIds: args[1:], Namespaces: namespaces}}
 		for _, job := range jobs {
@@ -176,12 +167,12 @@ func reservationCreate(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		r, err := c.Reservations.CreateReservation(cmd.Context(), q)
+		r, err := c.Reservations.CreateReservation(ctx, q)
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func() error { return printReservation(cmd.Context(), a, c, r) })
-	}
+		return a.Show(r, func() error { return printReservation(ctx, a, c, r) })
+	})
 	cmd.Flags().StringVar(&description, "description", "", "`text` that describes the reservation")
 	cmd.Flags().StringArrayVar(&jobs, "job", nil, "`job` or namespace/job that may use the reservation; repeatable")
 	cmd.Flags().StringArrayVar(&namespaces, "for-namespace", nil, "`namespace` whose jobs may use the reservation; repeatable")

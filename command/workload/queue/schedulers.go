@@ -22,20 +22,16 @@ func SchedulerCommands(a *cli.App) *cobra.Command {
 }
 
 func schedulerList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list [NAME]", "List external schedulers with their queued and claimed evaluations", "",
-		func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.Query(a, "list [NAME]", "List external schedulers with their queued and claimed evaluations", "",
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.ListSchedulersResponse, error) {
 			q := &berthv1.ListSchedulersRequest{}
 			if len(args) > 0 {
 				q.Name = args[0]
 			}
-			r, err := c.Schedulers.ListSchedulers(ctx, q)
-			if err != nil {
-				return err
-			}
-			return a.Show(r, func() error { return printSchedulers(a, r) })
-		})
+			return c.Schedulers.ListSchedulers(ctx, q)
+		}, func(r *berthv1.ListSchedulersResponse) error { return printSchedulers(a, r) })
 	cmd.Args = cobra.MaximumNArgs(1)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func printSchedulers(a *cli.App, r *berthv1.ListSchedulersResponse) error {
