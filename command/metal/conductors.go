@@ -19,25 +19,20 @@ func (a *app) conductorCommands() *cobra.Command {
 }
 
 func (a *app) conductorList() *cobra.Command {
-	cmd := a.Remote("list", "List the conductors that are approved or waiting", "", func(ctx context.Context, c *client.Client, _ []string) error {
+	return cli.List(a.App, "list", "List the conductors that are approved or waiting", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.ConductorApproval, error) {
 		r, err := c.Cluster.ListConductors(ctx, &berthv1.ListConductorsRequest{})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, r.GetConductors(), func() error {
-			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "ZONE"}, ui.Column{Title: "STATUS"},
-				ui.Column{Title: "APPROVED", Drop: 1}, ui.Column{Title: "BY", Drop: 2})
-			for _, c := range r.GetConductors() {
-				status, when := ui.Cell{Text: "waiting", Style: ui.Warn}, ""
-				if c.GetApproveTime() != nil {
-					status, when = ui.Cell{Text: "approved", Style: ui.Good}, ui.Ago(c.GetApproveTime(), time.Now())
-				}
-				t.Add(ui.ShortID(c.GetNodeId()), c.GetNodeName(), c.GetZone(), status, when, c.GetApprovedBy())
+		return r.GetConductors(), err
+	}, cli.Table[*berthv1.ConductorApproval]{
+		Columns: []ui.Column{{Title: "ID"}, {Title: "NODE", Shrink: 8}, {Title: "ZONE"}, {Title: "STATUS"},
+			{Title: "APPROVED", Drop: 1}, {Title: "BY", Drop: 2}},
+		Row: func(c *berthv1.ConductorApproval) []any {
+			status, when := ui.Cell{Text: "waiting", Style: ui.Warn}, ""
+			if c.GetApproveTime() != nil {
+				status, when = ui.Cell{Text: "approved", Style: ui.Good}, ui.Ago(c.GetApproveTime(), time.Now())
 			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+			return []any{ui.ShortID(c.GetNodeId()), c.GetNodeName(), c.GetZone(), status, when, c.GetApprovedBy()}
+		},
+	}.Printer(a.App))
 }
 
 func (a *app) conductorApprove() *cobra.Command {

@@ -26,12 +26,9 @@ func Commands(core *cli.App) *cobra.Command {
 		a.conductorCommands())
 }
 
-// machineLeaf is like Leaf for a command that needs a client and whose first argument is a
-// machine.
-func (a *app) machineLeaf(use, short, long string, do func(context.Context, *client.Client, []string) error) *cobra.Command {
-	cmd := a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
-		return do(ctx, c, args)
-	})
+// machineLeaf is like Remote for a command whose first argument is a machine.
+func (a *app) machineLeaf(use, short, long string, do cli.RemoteFunc) *cobra.Command {
+	cmd := a.Remote(use, short, long, do)
 	cmd.ValidArgsFunction = a.completeMachines()
 	return cmd
 }
@@ -89,18 +86,13 @@ func machineActivity(m *berthv1.Machine) string {
 
 func (a *app) machineList() *cobra.Command {
 	var q berthv1.ListMachinesRequest
-	cmd := a.machineLeaf("list", "List machines", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := List(ctx, c, &q)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, list, func() error { return a.printMachines(list) })
-	})
-	cmd.ValidArgsFunction = cobra.NoFileCompletions
+	cmd := cli.List(a.App, "list", "List machines", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Machine, error) {
+		return List(ctx, c, &q)
+	}, a.printMachines)
 	cmd.Example = "  berth machine list\n  berth machine list -filter 'phase == \"available\"'"
 	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "list only names that start with `prefix`")
 	cmd.Flags().StringVar(&q.Filter, "filter", "", "list only machines that match `expression`")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 // List returns the machines of all pages.

@@ -128,13 +128,10 @@ func varDelete(a *cli.App) *cobra.Command {
 	var check checkRevision
 	var force bool
 	var cmd *cobra.Command
-	cmd = a.Remote("delete NAME", "Delete a variable", "Refuses a variable that a job or a resource uses.", func(ctx context.Context, c *client.Client, args []string) error {
-		q := &berthv1.DeleteVariableRequest{Name: args[0], Check: check.isSet(cmd), CheckRevision: check.revision, IfUnused: !force, Force: force}
-		if _, err := c.Variables.DeleteVariable(ctx, q); err != nil {
-			return err
-		}
-		a.Printf("Deleted variable %s.\n", args[0])
-		return nil
+	cmd = cli.Delete(a, "delete NAME", "Delete a variable", "Refuses a variable that a job or a resource uses.", "variable", func(ctx context.Context, c *client.Client, name string) error {
+		q := &berthv1.DeleteVariableRequest{Name: name, Check: check.isSet(cmd), CheckRevision: check.revision, IfUnused: !force, Force: force}
+		_, err := c.Variables.DeleteVariable(ctx, q)
+		return err
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "delete the variable even if it is in use")
 	check.register(cmd)

@@ -63,7 +63,7 @@ func WarnJobDisks(a *cli.App, job *berthv1.Job, verb string) {
 
 // warnReplacedByEntry names the disks that restoring a recycle bin entry replaces.
 func warnReplacedByEntry(ctx context.Context, a *cli.App, c *client.Client, id, to string) {
-	bin, _ := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+	bin, _ := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
 	i := slices.IndexFunc(bin.GetDisks(), func(d *berthv1.RetainedDisk) bool { return strings.HasPrefix(d.GetId(), id) })
 	if i < 0 {
 		return

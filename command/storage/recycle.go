@@ -24,7 +24,7 @@ func RecycleCommands(a *cli.App) *cobra.Command {
 func recycleList(a *cli.App) *cobra.Command {
 	var disks bool
 	cmd := a.Remote("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, c *client.Client, _ []string) error {
-		bin, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+		bin, err := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
 		if err != nil {
 			return err
 		}

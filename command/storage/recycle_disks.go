@@ -65,7 +65,7 @@ func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to strin
 
 // DiskIDsOfJob returns the IDs of a job's retained disks.
 func DiskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []string, err error) {
-	bin, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+	bin, err := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
 	for _, d := range bin.GetDisks() {
 		if d.GetJob() == job && d.GetNamespace() == c.Namespace() {
 			ids = append(ids, d.GetId())

@@ -24,27 +24,23 @@ func ServiceCommands(a *cli.App) *cobra.Command {
 
 func serviceList(a *cli.App) *cobra.Command {
 	var filter string
-	cmd := a.Remote("list", "List services with their ready instances",
+	cmd := cli.List(a, "list", "List services with their ready instances",
 		"A service is listed while an allocation provides it. Every agent resolves it in DNS as <service>.<namespace>.berth.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
-			list, err := client.All(ctx, c.Services.ListServices, &berthv1.ListServicesRequest{Filter: filter}, (*berthv1.ListServicesResponse).GetServices)
-			if err != nil {
-				return err
+		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.ServiceSummary, error) {
+			return client.All(ctx, c.Services.ListServices, &berthv1.ListServicesRequest{Filter: filter}, (*berthv1.ListServicesResponse).GetServices)
+		}, func(list []*berthv1.ServiceSummary) error {
+			if len(list) == 0 {
+				a.Printf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }\n", a.Client.Namespace())
+				return nil
 			}
-			return cli.ShowList(a, list, func() error {
-				if len(list) == 0 {
-					a.Printf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }\n", c.Namespace())
-					return nil
-				}
-				t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
-				for _, s := range list {
-					t.Add(s.GetName(), s.GetNamespace(), follow.FormatReadyCount(s.GetReady(), s.GetInstances()-s.GetStandby(), s.GetStandby()), strings.Join(s.GetTags(), " "))
-				}
-				return a.Table(t)
-			})
+			t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
+			for _, s := range list {
+				t.Add(s.GetName(), s.GetNamespace(), follow.FormatReadyCount(s.GetReady(), s.GetInstances()-s.GetStandby(), s.GetStandby()), strings.Join(s.GetTags(), " "))
+			}
+			return a.Table(t)
 		})
 	cli.RegisterFilter(cmd, &filter, `name == "web"`)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func serviceInfo(a *cli.App) *cobra.Command {

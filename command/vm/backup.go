@@ -17,21 +17,7 @@ import (
 
 func vmBackups(a *cli.App) *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM", "Backups go to a backup_target resource, which an operator declares. They are incremental and encrypted.",
-		ForVM(a, AllocBackupCreate(a)), vmBackupList(a), ForVM(a, AllocBackupVerify(a), "node", "machine"),
-		vmBackupRestore(a), vmBackupAttach(a), vmBackupSchedule(a))
-}
-
-func vmBackupList(a *cli.App) *cobra.Command {
-	cmd := ForVM(a, AllocBackupList(a), "node", "machine")
-	cmd.Short, cmd.Long = "List the backups of a VM", cmd.Long+" For those of a deleted VM, use berth backup list."
-	return cmd
-}
-
-func vmBackupRestore(a *cli.App) *cobra.Command {
-	cmd := ForVM(a, AllocBackupRestore(a), "node", "machine", "job", "detach", "wait", "settle", "ready-timeout")
-	cmd.Short = "Restore a VM from a backup"
-	cmd.Long = "Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover."
-	return cmd
+		byName.BackupCreate(a), byName.BackupList(a), byName.BackupVerify(a), byName.BackupRestore(a), vmBackupAttach(a), vmBackupSchedule(a))
 }
 
 // checkVMHasBackup returns an error if the command's VM is known to lack a backup. The restore reports other faults.

@@ -19,11 +19,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// AllocBackupCreate returns `berth backup create` for a VM.
-func AllocBackupCreate(a *cli.App) *cobra.Command {
+// BackupCreate returns the verb create for the backups of a VM.
+func (s Subject) BackupCreate(a *cli.App) *cobra.Command {
 	req := &berthv1.BackupAllocRequest{}
-	cmd := a.Remote("create ALLOC", "Back up a VM",
-		"All disks, including volumes, read-only and detached disks, are captured at the same instant. The backup also has the VM's definition, the snapshots of its own disks, its identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.",
+	cmd := s.verb(a, "create", "", "Back up a VM",
+		"All disks, including volumes, read-only and detached disks, are captured at the same instant. The backup also has the VM's definition, the snapshots of its own disks, its identity, UEFI variables and TPM state. The backup is incremental if the changes since the previous one are known, and full otherwise.", &req.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			req.AllocId = args[0]
 			f := progress.New(a)
@@ -45,13 +45,11 @@ func AllocBackupCreate(a *cli.App) *cobra.Command {
 				return nil
 			})
 		})
-	cli.RegisterTask(cmd, &req.Task, "the only task")
 	registerPlace(cmd, &req.Place)
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
 	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and the backups that they depend on, and delete this VM's others (default: keep all)")
-	cmd.ValidArgsFunction = a.CompleteAllocs
 	return a.WithOutput(cmd)
 }
 
@@ -68,36 +66,36 @@ func registerPlace(cmd *cobra.Command, place *string) {
 	registerTarget(cmd, place)
 }
 
-// registerRef adds the flags that select a set of backups.
-func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
-	cli.RegisterTask(cmd, &ref.Task, "the only task")
+// registerRef adds the flags that select a set of backups. A VM's name leaves only their place open.
+func (s Subject) registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	registerPlace(cmd, &ref.Place)
-	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
-	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
+	if s == ByAlloc {
+		cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
+		cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
+	}
+}
+
+// setSource sets ref's allocation from args. `berth backup` can select a VM by flags instead.
+func setSource(ref *berthv1.BackupRef, args []string) error {
+	if len(args) > 0 {
+		ref.AllocId = args[0]
+	} else if ref.GetNode() == "" && ref.GetMachine() == "" {
+		return problem.New(problem.Invalid, "ALLOC", "missing argument").WithRemedy("specify an allocation, a VM with -machine, or a node with -node")
+	}
+	return nil
 }
 
 func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
 	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default: the VM's own newest)")
 }
 
-// prepareBackupRef sets ref's allocation from args and returns the API client.
-func prepareBackupRef(a *cli.App, ref *berthv1.BackupRef, args []string) (*client.Client, error) {
-	if len(args) > 0 {
-		ref.AllocId = args[0]
-	} else if ref.GetNode() == "" && ref.GetMachine() == "" {
-		return nil, problem.New(problem.Invalid, "ALLOC", "missing argument").WithRemedy("specify an allocation, a VM with -machine, or a node with -node")
-	}
-	return a.API()
-}
-
-// AllocBackupList returns `berth backup list` for a VM.
-func AllocBackupList(a *cli.App) *cobra.Command {
+// BackupList returns the verb list for the backups of a VM.
+func (s Subject) BackupList(a *cli.App) *cobra.Command {
 	ref := &berthv1.BackupRef{}
-	cmd := a.Leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination",
-		"VMs that have had the same name differ in their VM ID.",
-		func(ctx context.Context, args []string) error {
-			c, err := prepareBackupRef(a, ref, args)
-			if err != nil {
+	cmd := s.verb(a, "list", "", "List the backups of a VM",
+		"VMs that have had the same name differ in their VM ID. For those of a deleted VM, use berth backup list.", &ref.Task,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if err := setSource(ref, args); err != nil {
 				return err
 			}
 			r, err := c.Backups.ListBackups(ctx, ref)
@@ -106,8 +104,7 @@ func AllocBackupList(a *cli.App) *cobra.Command {
 			}
 			return cli.ShowList(a, r.GetBackups(), func() error { return printBackups(a, r.GetBackups()) })
 		})
-	registerRef(cmd, ref)
-	cmd.ValidArgsFunction = a.CompleteAllocs
+	s.registerRef(cmd, ref)
 	return a.WithOutput(cmd)
 }
 
@@ -149,14 +146,13 @@ func backupNote(b *berthv1.Backup) string {
 	return ""
 }
 
-// AllocBackupVerify returns `berth backup verify` for a VM.
-func AllocBackupVerify(a *cli.App) *cobra.Command {
+// BackupVerify returns the verb verify for the backups of a VM.
+func (s Subject) BackupVerify(a *cli.App) *cobra.Command {
 	ref := &berthv1.BackupRef{}
-	cmd := a.Leaf("verify [ALLOC]", "Verify a backup against its checksums",
-		"Also verifies the backups that it depends on.",
-		func(ctx context.Context, args []string) error {
-			c, err := prepareBackupRef(a, ref, args)
-			if err != nil {
+	cmd := s.verb(a, "verify", "", "Verify a backup against its checksums",
+		"Also verifies the backups that it depends on.", &ref.Task,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if err := setSource(ref, args); err != nil {
 				return err
 			}
 			f := progress.New(a)
@@ -168,26 +164,22 @@ func AllocBackupVerify(a *cli.App) *cobra.Command {
 				return nil
 			})
 		})
-	registerRef(cmd, ref)
+	s.registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	cmd.ValidArgsFunction = a.CompleteAllocs
 	return a.WithOutput(cmd)
 }
 
-// AllocBackupRestore returns `berth backup restore` for a VM.
-func AllocBackupRestore(a *cli.App) *cobra.Command {
+// BackupRestore returns the verb restore for the backups of a VM.
+func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var job string
 	var yes bool
 	ref := &berthv1.BackupRef{}
 	var cmd *cobra.Command
-	cmd = a.Leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from a backup",
-		"Without -job, the VM restarts with the disks, snapshots, UEFI variables and TPM state from the backup. Its previous persistent disks on the node, which contain its previous snapshots, are moved to the recycle bin. "+
-			"Volumes, disks on shared storage and ephemeral disks are overwritten permanently.\n"+
-			"With -job and the name of the backup's job, a stopped or lost VM starts from the backup with its original identity. With another name, a clone starts, as with berth alloc clone.",
-		func(ctx context.Context, args []string) error {
-			c, err := prepareBackupRef(a, ref, args)
-			if err != nil {
+	cmd = s.verb(a, "restore", "", "Restore a VM from a backup",
+		"Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover.", &ref.Task,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if err := setSource(ref, args); err != nil {
 				return err
 			}
 			if cmd.Flags().Changed("disk") { // only berth backup restore has the flag
@@ -214,7 +206,7 @@ func AllocBackupRestore(a *cli.App) *cobra.Command {
 				a.Note("Verifying and restoring the backup of %s. This can take several minutes.", a.VM.GetName())
 			}
 			f := progress.New(a)
-			err = f.Follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
+			err := f.Follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
 				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
 			}))
 			if err != nil {
@@ -229,11 +221,12 @@ func AllocBackupRestore(a *cli.App) *cobra.Command {
 				return nil
 			})
 		})
-	registerRef(cmd, ref)
+	s.registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	w.Register(cmd)
-	cmd.ValidArgsFunction = a.CompleteAllocs
+	if s == ByAlloc {
+		cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
+		w.Register(cmd)
+	}
 	return a.WithOutput(cmd)
 }

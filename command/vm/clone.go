@@ -148,46 +148,40 @@ func vmTemplates(a *cli.App) *cobra.Command {
 
 func vmTemplateCreate(a *cli.App) *cobra.Command {
 	from := &berthv1.ExportAllocRequest{}
-	cmd := a.Leaf("create ALLOC NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.",
-		func(ctx context.Context, args []string) error {
+	cmd := byName.verb(a, "create", "NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.", &from.Task,
+		func(ctx context.Context, c *client.Client, args []string) error {
 			from.AllocId = args[0]
 			f := progress.New(a)
-			err := f.Follow(a.Client.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
-				Name: args[1], Namespace: a.Client.Namespace(), Private: true, Template: true,
+			err := f.Follow(c.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
+				Name: args[1], Namespace: c.Namespace(), Private: true, Template: true,
 				Description: "template of " + cli.Named(a, args[0]), From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from},
 			}))
 			if err != nil {
 				return err
 			}
 			return cli.ShowList(a, f.Images, func() error {
-				a.Suggestf(a.Client.Namespace(), "Created template %s. Use it with: %s NAME -image %s\n", args[1], problem.Command("berth vm create"), args[1])
+				a.Suggestf(c.Namespace(), "Created template %s. Use it with: %s NAME -image %s\n", args[1], problem.Command("berth vm create"), args[1])
 				return nil
 			})
 		})
 	registerCopyFlags(cmd, from)
-	a.WithOutput(cmd)
-	return ForVM(a, cmd)
+	return a.WithOutput(cmd)
 }
 
 func vmTemplateList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list", "List templates", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := listTemplates(ctx, c, "")
-		if err != nil {
-			return err
+	return cli.List(a, "list", "List templates", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Image, error) {
+		return listTemplates(ctx, c, "")
+	}, func(list []*berthv1.Image) error {
+		if len(list) == 0 {
+			a.Suggestf(a.Client.Namespace(), "No templates found. Create one with: %s VM NAME\n", problem.Command("berth vm template create"))
+			return nil
 		}
-		return cli.ShowList(a, list, func() error {
-			if len(list) == 0 {
-				a.Suggestf(c.Namespace(), "No templates found. Create one with: %s VM NAME\n", problem.Command("berth vm template create"))
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "TEMPLATE"}, ui.Column{Title: "SIZE"}, ui.Column{Title: "DISKS", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "OWNER", Drop: 1})
-			for _, i := range list {
-				t.Add(i.GetName(), formatVMSize(i.GetTemplate().GetCpus(), i.GetTemplate().GetMemoryMib(), 0), 1+len(i.GetExtraDisks()), ui.Ago(i.GetImportTime(), time.Now()), image.Owner(i))
-			}
-			return a.Table(t)
-		})
+		t := ui.NewTable(ui.Column{Title: "TEMPLATE"}, ui.Column{Title: "SIZE"}, ui.Column{Title: "DISKS", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "OWNER", Drop: 1})
+		for _, i := range list {
+			t.Add(i.GetName(), formatVMSize(i.GetTemplate().GetCpus(), i.GetTemplate().GetMemoryMib(), 0), 1+len(i.GetExtraDisks()), ui.Ago(i.GetImportTime(), time.Now()), image.Owner(i))
+		}
+		return a.Table(t)
 	})
-	return a.WithOutput(cmd)
 }
 
 func vmTemplateDelete(a *cli.App) *cobra.Command {

@@ -2,7 +2,6 @@ package vm
 
 import (
 	"context"
-	"io"
 	"slices"
 	"strings"
 
@@ -22,32 +21,40 @@ import (
 func Commands(a *cli.App) *cobra.Command {
 	cmd := a.Group("vm", "Manage VMs",
 		"Start with `berth vm create NAME -image debian-13`, and log in with `berth ssh NAME`. The commands also apply to the VMs that jobs declare.",
-		vmCreate(a), importCommand(a), vmList(a), vmStatus(a), ForVM(a, AllocConsole(a)), vmSetLogin(a),
-		vmResize(a), vmSet(a), vmDisks(a), vmNICs(a), vmISO(a), vmSnapshots(a), vmBackups(a), vmMigrate(a), vmExport(a),
+		vmCreate(a), importCommand(a), vmList(a), vmStatus(a), byName.console(a), byName.setLogin(a),
+		vmResize(a), vmSet(a), vmDisks(a), vmNICs(a), vmISO(a), byName.snapshots(a), vmBackups(a), byName.migrate(a), byName.export(a),
 		vmClone(a), vmTemplates(a), vmDelete(a), vmRecover(a), vmKeys(a), vmSizes(a))
-	cmd.AddCommand(vmPower(a)...)
+	cmd.AddCommand(byName.power(a)...)
 	return cmd
 }
 
 // vmAction is the body of a command whose first argument names a VM. args has the other arguments.
 type vmAction func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error
 
-// vmLeaf is like Leaf for a command whose first argument names a VM.
+// vmLeaf is like Remote for a command whose first argument names a VM.
 func vmLeaf(a *cli.App, use, short, long string, do vmAction) *cobra.Command {
-	cmd := a.Leaf(use, short, long, func(ctx context.Context, args []string) error { return withVM(ctx, a, args, do) })
+	cmd := a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) (err error) {
+		if a.VM, err = GetVM(ctx, c, args[0]); err != nil {
+			return err
+		}
+		return forUser(a.VM, do(ctx, c, a.VM, args[1:]))
+	})
 	cmd.ValidArgsFunction = completeVMs(a)
 	return cmd
 }
 
-func withVM(ctx context.Context, a *cli.App, args []string, do vmAction) error {
-	c, err := a.API()
-	if err != nil {
+// OnPlaced calls do as a verb of `berth vm` would: only if the VM has an allocation, and with messages that name the VM.
+func OnPlaced(a *cli.App, vm *berthv1.VMInfo, do func() error) error {
+	a.VM = vm
+	if err := checkPlaced(a, vm); err != nil {
 		return err
 	}
-	if a.VM, err = GetVM(ctx, c, args[0]); err != nil {
-		return err
-	}
-	return withoutField(do(ctx, c, a.VM, args[1:]), "alloc_id", "node_id", "action", "task", "name", "id", "user", a.VM.GetTask())
+	return forUser(vm, do())
+}
+
+// forUser removes the location of an error about a request that a command has derived from a VM's name.
+func forUser(vm *berthv1.VMInfo, err error) error {
+	return withoutField(err, "alloc_id", "node_id", "action", "task", "name", "id", "user", vm.GetTask())
 }
 
 // GetVM returns the VM with a name.
@@ -77,51 +84,7 @@ func completeVMs(a *cli.App) cobra.CompletionFunc {
 	})
 }
 
-// ForVM turns a command for an allocation into one for a VM's name, without the flags in hidden. The command
-// keeps its implementation, whose messages use named and hint.
-func ForVM(a *cli.App, cmd *cobra.Command, hidden ...string) *cobra.Command {
-	run, takesTask := cmd.RunE, strings.HasSuffix(cmd.Use, " [TASK]")
-	cmd.Use = strings.NewReplacer("[ALLOC]", "VM", "ALLOC", "VM", " [TASK]", "").Replace(cmd.Use)
-	cmd.Example = strings.NewReplacer("berth alloc", "berth vm", "8f3a", "db").Replace(cmd.Example)
-	cmd.ValidArgsFunction = completeVMs(a)
-	for _, name := range append(hidden, "task") {
-		_ = cmd.Flags().MarkHidden(name) // some commands have no -task
-	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return withVM(cmd.Context(), a, args, func(_ context.Context, _ *client.Client, vm *berthv1.VMInfo, rest []string) error {
-			if err := checkPlaced(a, vm); err != nil {
-				return err
-			}
-			if takesTask {
-				rest = append(rest, vm.GetTask())
-			} else if task := cmd.Flag("task"); task != nil {
-				_ = task.Value.Set(vm.GetTask()) // any string is valid
-			}
-			return run(cmd, append([]string{vm.GetAllocId()}, rest...))
-		})
-	}
-	return cmd
-}
-
-// printsVM adds -json to a command of forVM that has no result of its own. It prints the VM.
-func printsVM(a *cli.App, cmd *cobra.Command) *cobra.Command {
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !a.Structured() {
-			return run(cmd, args)
-		}
-		out := a.Out
-		a.Out = io.Discard
-		err := run(cmd, args)
-		if a.Out = out; err != nil {
-			return err
-		}
-		return showResult(cmd.Context(), a, nil, nil)
-	}
-	return a.WithOutput(cmd)
-}
-
-// showResult is like Show, but a command of forVM prints the VM's current state in place of result.
+// showResult is like Show, but a verb of `berth vm` prints the VM's current state in place of result.
 func showResult(ctx context.Context, a *cli.App, result proto.Message, text func() error) (err error) {
 	if a.VM != nil && a.Structured() {
 		if result, err = GetVM(ctx, a.Client, a.VM.GetName()); err != nil {

@@ -17,22 +17,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// consoleFlags are the flags of `alloc console`.
+// consoleFlags are the flags of the verb console.
 type consoleFlags struct {
 	vnc    bool
 	listen string
 	linger time.Duration
 }
 
-// AllocConsole returns `berth alloc console`.
-func AllocConsole(a *cli.App) *cobra.Command {
+func (s Subject) console(a *cli.App) *cobra.Command {
 	var f consoleFlags
-	cmd := a.Remote("console ALLOC [TASK]", "Attach to a VM's serial console or display",
+	cmd := s.verb(a, "console", s.pick("", "[TASK]"), "Attach to a VM's serial console or display",
 		"Prints recent console output first. On a terminal, all keys go to the VM; detach with Ctrl-], or with ~. at the start of a line. "+
 			"If standard input is not a terminal, it is sent to the console, and the command detaches after the input ends and the -linger time has passed. Detaching does not affect the VM.\n\n"+
-			"With -vnc, forwards a local port to the VM's display for a VNC viewer, until you press Ctrl-C.",
+			"With -vnc, forwards a local port to the VM's display for a VNC viewer, until you press Ctrl-C.", nil,
 		func(ctx context.Context, c *client.Client, args []string) error {
-			start := &berthv1.AttachStart{AllocId: args[0], Channel: "console"}
+			start := &berthv1.AttachStart{AllocId: args[0], Task: a.VM.GetTask(), Channel: "console"}
 			if len(args) > 1 {
 				start.Task = args[1]
 			}
@@ -42,11 +41,10 @@ func AllocConsole(a *cli.App) *cobra.Command {
 			}
 			return console(ctx, a, c, start, f.linger)
 		})
-	cmd.Example = "  berth alloc console 8f3a\n  printf 'uname -a\\n' | berth alloc console -linger 1s 8f3a\n  berth alloc console -vnc 8f3a"
+	cmd.Example = fmt.Sprintf("  %[1]s %[2]s\n  printf 'uname -a\\n' | %[1]s -linger 1s %[2]s\n  %[1]s -vnc %[2]s", s.pick("berth vm console", "berth alloc console"), s.pick("db", "8f3a"))
 	cmd.Flags().BoolVar(&f.vnc, "vnc", false, "forward a local port to the VM's display")
 	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "local `address` for -vnc; port 0 picks a free port")
 	cmd.Flags().DurationVar(&f.linger, "linger", 2*time.Second, "`duration` to stay attached after piped input ends")
-	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }
 

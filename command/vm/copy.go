@@ -27,20 +27,23 @@ import (
 
 // registerCopyFlags adds the flags that select which state of the disks is copied.
 func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
-	cli.RegisterTask(cmd, &req.Task, "the only task")
 	cmd.Flags().StringVar(&req.Snapshot, "snapshot", "", "copy the disks as they were at this `snapshot`")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 }
 
-// AllocExport returns `berth alloc export`.
-func AllocExport(a *cli.App) *cobra.Command {
+func (s Subject) export(a *cli.App) *cobra.Command {
 	var imageName string
-	var private bool
+	var private, yes bool
 	req := &berthv1.ExportAllocRequest{}
-	cmd := a.Remote("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
+	cmd := s.verb(a, "export", "[FILE]", "Export a VM's disk to a file or to a cluster image",
 		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
-			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference. "+image.OwnerHelp,
+			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference. "+image.OwnerHelp, &req.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
+			if s == byName && len(args) > 1 && imageName == "" {
+				if err := checkExportFile(a, req, args[1], yes); err != nil {
+					return err
+				}
+			}
 			req.AllocId = args[0]
 			if req.GetDisk() == "" && storage.OmitsVolumes(ctx, c, req, exportFormat(req.GetFormat(), args[len(args)-1]) == "ova" || imageName != "") {
 				storage.WarnOmittedVolumes(ctx, a, c, args[0])
@@ -66,8 +69,20 @@ func AllocExport(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default: from the file extension)")
 	cmd.Flags().StringVar(&imageName, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.Flags().BoolVar(&private, "private", false, image.PrivateHelp)
-	cmd.ValidArgsFunction = a.CompleteAllocs
+	if s == byName {
+		cmd.Flags().BoolVar(&yes, "yes", false, "replace an existing file without asking")
+	}
 	return a.WithOutput(cmd)
+}
+
+// checkExportFile checks the disk of the command's VM and the file, before anything is copied.
+func checkExportFile(a *cli.App, req *berthv1.ExportAllocRequest, file string, yes bool) error {
+	if disks := exportCandidates(a.VM); len(disks) > 1 && req.GetDisk() == "" && exportFormat(req.GetFormat(), file) != "ova" {
+		return problem.New(problem.Invalid, "", "VM %s has several disks: %s", a.VM.GetName(), strings.Join(disks, ", ")).
+			WithRemedy("choose one with -disk, or export all of them to an .ova file")
+	}
+	_, missing := os.Stat(file)
+	return a.Confirm(yes || missing != nil || file == "-", "Replace the file %s?", file)
 }
 
 // exportFormat returns the value of -format, or else the format that a file's extension implies.
@@ -137,13 +152,12 @@ func capture(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.Cap
 	})
 }
 
-// AllocClone returns `berth alloc clone`.
-func AllocClone(a *cli.App) *cobra.Command {
+func allocClone(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	req := &berthv1.ExportAllocRequest{}
-	cmd := a.Remote("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
+	cmd := ByAlloc.verb(a, "clone", "JOB", "Start a new VM from a copy of another VM's disks",
 		"Copies all disks at one instant: volumes within their pools, and other disks as images of the namespace, named clone-JOB. Then creates JOB, with one instance of the VM's group. "+
-			"The clone of a vm resource is a vm resource. It gets new addresses and host ports, and a new cloud-init instance-id and hostname.",
+			"The clone of a vm resource is a vm resource. It gets new addresses and host ports, and a new cloud-init instance-id and hostname.", &req.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			alloc, job, err := storage.AllocAndJob(ctx, c, args[0])
 			if err != nil {
@@ -170,7 +184,6 @@ func AllocClone(a *cli.App) *cobra.Command {
 		})
 	registerCopyFlags(cmd, req)
 	w.Register(cmd)
-	cmd.ValidArgsFunction = a.CompleteAllocs
 	return a.WithOutput(cmd)
 }
 

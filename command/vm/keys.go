@@ -45,25 +45,20 @@ func vmKeyAdd(a *cli.App) *cobra.Command {
 }
 
 func vmKeyList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list", "List saved SSH keys", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		keys, err := listResources(ctx, c, vmkind.SSHKey.Name)
-		if err != nil {
-			return err
+	return cli.List(a, "list", "List saved SSH keys", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Resource, error) {
+		return cli.Resources(ctx, c, vmkind.SSHKey.Name)
+	}, func(keys []*berthv1.Resource) error {
+		if len(keys) == 0 {
+			a.Suggestf(a.Client.Namespace(), "No keys found. Save one with: %s NAME\n", problem.Command("berth vm key add"))
+			return nil
 		}
-		return cli.ShowList(a, keys, func() error {
-			if len(keys) == 0 {
-				a.Suggestf(c.Namespace(), "No keys found. Save one with: %s NAME\n", problem.Command("berth vm key add"))
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "KEY"}, cli.NamespaceColumn, ui.Column{Title: "TYPE"}, ui.Column{Title: "COMMENT", Drop: 1, Shrink: 12})
-			for _, r := range keys {
-				row := vmkind.SSHKey.Row(r)
-				t.Add(r.GetName(), a.NamespaceCell(r.GetNamespace()), row[0], ui.OneLine(row[1]))
-			}
-			return a.Table(t)
-		})
+		t := ui.NewTable(ui.Column{Title: "KEY"}, cli.NamespaceColumn, ui.Column{Title: "TYPE"}, ui.Column{Title: "COMMENT", Drop: 1, Shrink: 12})
+		for _, r := range keys {
+			row := vmkind.SSHKey.Row(r)
+			t.Add(r.GetName(), a.NamespaceCell(r.GetNamespace()), row[0], ui.OneLine(row[1]))
+		}
+		return a.Table(t)
 	})
-	return a.WithOutput(cmd)
 }
 
 func vmKeyDelete(a *cli.App) *cobra.Command {
@@ -85,7 +80,7 @@ func vmKeyDelete(a *cli.App) *cobra.Command {
 
 // releaseKey removes a key from the settings of the VMs that name it.
 func releaseKey(ctx context.Context, a *cli.App, c *client.Client, key string, yes bool) error {
-	vms, err := listResources(ctx, c, vmkind.VM.Name)
+	vms, err := cli.Resources(ctx, c, vmkind.VM.Name)
 	vms = slices.DeleteFunc(vms, func(r *berthv1.Resource) bool {
 		return r.GetNamespace() != c.Namespace() || !slices.Contains(vmkind.VM.Spec(r).GetSshKeys(), key)
 	})
@@ -113,10 +108,6 @@ func releaseKey(ctx context.Context, a *cli.App, c *client.Client, key string, y
 		}
 	}
 	return nil
-}
-
-func listResources(ctx context.Context, c *client.Client, kind string) ([]*berthv1.Resource, error) {
-	return cli.Resources(ctx, c, kind)
 }
 
 func savedKey(ctx context.Context, c *client.Client, name string) (string, error) {
@@ -211,7 +202,7 @@ func (f *keyFlags) save(ctx context.Context, c *client.Client) ([]string, error)
 	if len(f.lines) == 0 {
 		return f.names, nil
 	}
-	all, err := listResources(ctx, c, vmkind.SSHKey.Name)
+	all, err := cli.Resources(ctx, c, vmkind.SSHKey.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -20,31 +20,27 @@ import (
 
 func vmList(a *cli.App) *cobra.Command {
 	q := &berthv1.ListVMsRequest{}
-	cmd := a.Remote("list", "List VMs", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		vms, err := client.All(ctx, c.VMs.ListVMs, q, (*berthv1.ListVMsResponse).GetVms)
-		if err != nil {
-			return err
+	cmd := cli.List(a, "list", "List VMs", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.VMInfo, error) {
+		return client.All(ctx, c.VMs.ListVMs, q, (*berthv1.ListVMsResponse).GetVms)
+	}, func(vms []*berthv1.VMInfo) error {
+		if len(vms) == 0 && q.GetFilter()+q.GetSearch() != "" {
+			a.Printf("No VMs match.\n")
+			return nil
+		} else if len(vms) == 0 {
+			a.Suggestf(a.Client.Namespace(), "No VMs found. Create one with: %s NAME -image debian-13\n", problem.Command("berth vm create"))
+			return nil
 		}
-		return cli.ShowList(a, vms, func() error {
-			if len(vms) == 0 && q.GetFilter()+q.GetSearch() != "" {
-				a.Printf("No VMs match.\n")
-				return nil
-			} else if len(vms) == 0 {
-				a.Suggestf(c.Namespace(), "No VMs found. Create one with: %s NAME -image debian-13\n", problem.Command("berth vm create"))
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 16}, cli.NamespaceColumn, ui.Column{Title: "STATE"}, ui.Column{Title: "SIZE", Drop: 2}, ui.Column{Title: "ADDRESS", Shrink: 15},
-				ui.Column{Title: "PUBLIC", Drop: 1}, ui.Column{Title: "HOST", Drop: 3}, ui.Column{Title: "BACKUP", Drop: 4}, ui.Column{Title: "REASON", Drop: 5, Shrink: 20})
-			for _, vm := range vms {
-				t.Add(vm.GetName(), a.NamespaceCell(vm.GetNamespace()), ui.Status(vm.GetState()), cmp.Or(vm.GetSize(), formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus())),
-					cmp.Or(cmp.Or(vm.GetAddresses()...), "-"), vm.GetPublicAddress(), vm.GetHost(), backupAge(vm), ui.OneLine(vm.GetReason()))
-			}
-			return a.Table(t)
-		})
+		t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 16}, cli.NamespaceColumn, ui.Column{Title: "STATE"}, ui.Column{Title: "SIZE", Drop: 2}, ui.Column{Title: "ADDRESS", Shrink: 15},
+			ui.Column{Title: "PUBLIC", Drop: 1}, ui.Column{Title: "HOST", Drop: 3}, ui.Column{Title: "BACKUP", Drop: 4}, ui.Column{Title: "REASON", Drop: 5, Shrink: 20})
+		for _, vm := range vms {
+			t.Add(vm.GetName(), a.NamespaceCell(vm.GetNamespace()), ui.Status(vm.GetState()), cmp.Or(vm.GetSize(), formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus())),
+				cmp.Or(cmp.Or(vm.GetAddresses()...), "-"), vm.GetPublicAddress(), vm.GetHost(), backupAge(vm), ui.OneLine(vm.GetReason()))
+		}
+		return a.Table(t)
 	})
 	cli.RegisterFilter(cmd, &q.Filter, `state == "running"`)
 	cmd.Flags().StringVar(&q.Search, "search", "", "list only VMs with this `text` in their name, host, owner or addresses")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func formatVMSize(cpus uint32, memoryMiB uint64, gpus uint32) string {

@@ -21,38 +21,42 @@ import (
 // loginFlags are the flags of a command that calls SetGuestLogin.
 type loginFlags struct {
 	password, replaceKeys bool
-	keyFiles              []string
+	keyFiles, savedKeys   []string
 }
 
-func (f *loginFlags) register(cmd *cobra.Command) {
+func (s Subject) setLogin(a *cli.App) *cobra.Command {
+	var f loginFlags
+	q := &berthv1.SetGuestLoginRequest{}
+	cmd := s.verb(a, "set-login", "USER", "Set a user's password or SSH keys in a VM",
+		"The VM must run qemu-guest-agent, and USER must exist in it. Berth does not store the password.", &q.Task,
+		func(ctx context.Context, c *client.Client, args []string) error {
+			q.AllocId, q.User = args[0], args[1]
+			return setLogin(ctx, a, c, &f, q)
+		})
+	cmd.Example = s.pick("  berth vm set-login -password db debian\n  berth vm set-login -ssh-key alice -replace-keys db debian",
+		"  berth alloc set-login -password 8f3a admin\n  berth alloc set-login -ssh-key-file ~/.ssh/id_ed25519.pub -replace-keys 8f3a admin")
 	cmd.Flags().BoolVar(&f.password, "password", false, "set the password, from a prompt or from standard input")
 	cmd.Flags().StringArrayVar(&f.keyFiles, "ssh-key-file", nil, "`file` with public keys to authorize; repeatable")
 	cmd.Flags().BoolVar(&f.replaceKeys, "replace-keys", false, "remove the user's other authorized keys")
-}
-
-const setLoginHelp = "The VM must run qemu-guest-agent, and USER must exist in it. Berth does not store the password."
-
-// AllocSetLogin returns `berth alloc set-login`.
-func AllocSetLogin(a *cli.App) *cobra.Command {
-	var f loginFlags
-	var task string
-	cmd := a.Remote("set-login ALLOC USER", "Set a user's password or SSH keys in a VM", setLoginHelp,
-		func(ctx context.Context, c *client.Client, args []string) error {
-			return setLogin(ctx, a, c, &f, &berthv1.SetGuestLoginRequest{AllocId: args[0], Task: task, User: args[1]})
-		})
-	cmd.Example = "  berth alloc set-login -password 8f3a admin\n  berth alloc set-login -ssh-key-file ~/.ssh/id_ed25519.pub -replace-keys 8f3a admin"
-	f.register(cmd)
-	cli.RegisterTask(cmd, &task, "the only task")
-	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
+	if s == byName {
+		cmd.Flags().StringArrayVar(&f.savedKeys, "ssh-key", nil, "`name` of a saved key to authorize; repeatable")
+	}
+	return s.printsVM(a, cmd)
 }
 
 // setLogin completes a request from the flags, and sends it.
 func setLogin(ctx context.Context, a *cli.App, c *client.Client, f *loginFlags, q *berthv1.SetGuestLoginRequest) (err error) {
-	if !f.password && !f.replaceKeys && len(f.keyFiles)+len(q.GetSshKeys()) == 0 {
+	if !f.password && !f.replaceKeys && len(f.keyFiles)+len(f.savedKeys) == 0 {
 		return problem.New(problem.Invalid, "", "nothing to change").WithRemedy("specify -password or -ssh-key-file")
 	}
 	q.ReplaceKeys = f.replaceKeys
+	for _, name := range f.savedKeys {
+		key, err := savedKey(ctx, c, name)
+		if err != nil {
+			return err
+		}
+		q.SshKeys = append(q.SshKeys, key)
+	}
 	for _, file := range f.keyFiles {
 		keys, err := readPublicKeys(file)
 		if err != nil {
@@ -70,8 +74,7 @@ func setLogin(ctx context.Context, a *cli.App, c *client.Client, f *loginFlags, 
 	if _, err := c.Allocs.SetGuestLogin(ctx, q); err != nil {
 		return err
 	}
-	a.Printf("Updated the login of %s.\n", q.GetUser())
-	return nil
+	return report(ctx, a, "Updated the login of %s.", q.GetUser())
 }
 
 // readPublicKeys returns the lines of a file in the format of authorized_keys. It never returns a private key.

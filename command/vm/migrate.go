@@ -18,15 +18,19 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// AllocMigrate returns `berth alloc migrate`.
-func AllocMigrate(a *cli.App) *cobra.Command {
+func (s Subject) migrate(a *cli.App) *cobra.Command {
 	var detach, yes bool
 	req := &berthv1.MigrateAllocRequest{}
-	cmd := a.Remote("migrate ALLOC", "Move a VM to another node, live if it is running",
-		"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
-			"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
-			"A VM with snapshots on its own persistent local disks restarts, after a confirmation. Ctrl-C only stops watching.",
+	cmd := s.verb(a, "migrate", "", "Move a VM to another node, live if it is running",
+		s.pick("If no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running on its current node. "+
+			"A stopped VM moves with its disks and stays stopped. Ctrl-C only stops watching.",
+			"The replacement allocation is placed first; if no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running "+
+				"on its current node. To cancel the migration, stop the replacement allocation. A stopped VM moves with its disks and stays stopped. "+
+				"A VM with snapshots on its own persistent local disks restarts, after a confirmation. Ctrl-C only stops watching."), nil,
 		func(ctx context.Context, c *client.Client, args []string) error {
+			if a.VM.GetKind() != "job" && a.VM.GetState() == berthv1.VMUnknown {
+				return problem.New(problem.Conflict, "", "cannot migrate VM %s: %s", a.VM.GetName(), a.VM.GetReason()).WithRemedy("%s", afterHostFailure)
+			}
 			req.AllocId = args[0]
 			r, err := c.Allocs.MigrateAlloc(ctx, req)
 			if err != nil && problem.From(err).Field == "anew" {
@@ -57,7 +61,6 @@ func AllocMigrate(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
-	cmd.ValidArgsFunction = a.CompleteAllocs
 	return a.WithOutput(cmd)
 }
 

@@ -2,17 +2,13 @@ package vm
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -30,9 +26,9 @@ var vmActions = []struct{ action, short, done string }{
 	{"thaw", "Thaw a guest's frozen file systems", "Thawed the file systems of %s."},
 }
 
-// AllocControls returns the subcommands of `berth alloc` that control a running VM.
-func AllocControls(a *cli.App) []*cobra.Command {
-	commands := allocPower(a)
+// allocControls returns the subcommands of `berth alloc` that control a running VM.
+func allocControls(a *cli.App) []*cobra.Command {
+	var commands []*cobra.Command
 	for _, m := range vmActions {
 		cmd := a.Remote(m.action+" ALLOC [TASK]", m.short, "TASK is optional if the group has one task.",
 			func(ctx context.Context, c *client.Client, args []string) error {
@@ -52,8 +48,7 @@ func AllocControls(a *cli.App) []*cobra.Command {
 	return commands
 }
 
-// AllocScreenshot returns `berth alloc screenshot`.
-func AllocScreenshot(a *cli.App) *cobra.Command {
+func allocScreenshot(a *cli.App) *cobra.Command {
 	var file string
 	cmd := a.Remote("screenshot ALLOC [TASK]", "Save a screenshot of a VM's display",
 		"Writes a PNG file. With -o -, writes the image to standard output.",
@@ -80,121 +75,6 @@ func AllocScreenshot(a *cli.App) *cobra.Command {
 			return nil
 		})
 	cmd.Flags().StringVarP(&file, "output", "o", "screenshot.png", "`file` to write to")
-	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
-}
-
-// AllocSnapshots returns `berth alloc snapshot`.
-func AllocSnapshots(a *cli.App) *cobra.Command {
-	return a.Group("snapshot", "Manage snapshots of a VM's disks and memory", "",
-		allocSnapshotCreate(a), allocSnapshotList(a), allocSnapshotRevert(a), allocSnapshotDelete(a))
-}
-
-func allocSnapshotCreate(a *cli.App) *cobra.Command {
-	req := &berthv1.SnapshotAllocRequest{}
-	cmd := a.Remote("create ALLOC NAME", "Create a snapshot of a VM",
-		"The snapshot has all writable disks and volumes, the UEFI variables and the TPM state, at one instant. The VM keeps running. Without -consistent, the snapshot is crash-consistent.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			req.AllocId, req.Name = args[0], args[1]
-			ctx, cancel := context.WithTimeout(ctx, storage.VolumeTimeout) // some pools copy each volume
-			defer cancel()
-			snapshot, err := c.Allocs.SnapshotAlloc(ctx, req)
-			if err != nil {
-				return err
-			}
-			a.Warn(snapshot.GetWarnings())
-			return a.Report(snapshot, "Created snapshot %s of %s. Revert with: %s %s", snapshot.GetName(), cli.Named(a, args[0]), hint(a, "snapshot revert", args[0]), snapshot.GetName())
-		})
-	cli.RegisterTask(cmd, &req.Task, "the only task")
-	cmd.Flags().StringVar(&req.Description, "description", "", "`text` that describes the snapshot")
-	cmd.Flags().BoolVar(&req.Memory, "memory", false, "include memory, so that a revert resumes the VM instead of rebooting it")
-	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the snapshot")
-	cmd.ValidArgsFunction = a.CompleteAllocs
-	return a.WithOutput(cmd)
-}
-
-func allocSnapshotList(a *cli.App) *cobra.Command {
-	var task string
-	cmd := cli.List(a, "list ALLOC", "List the snapshots of a VM", "",
-		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.AllocSnapshot, error) {
-			r, err := c.Allocs.ListAllocSnapshots(ctx, &berthv1.ListAllocSnapshotsRequest{AllocId: args[0], Task: task})
-			return r.GetSnapshots(), err
-		}, func(snapshots []*berthv1.AllocSnapshot) error { return printSnapshots(a, snapshots) })
-	cli.RegisterTask(cmd, &task, "the only task")
-	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
-}
-
-func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) error {
-	if len(snapshots) == 0 {
-		a.Printf("No snapshots found. Create one with: %s NAME\n", hint(a, "snapshot create", "ALLOC"))
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
-	for _, s := range snapshots {
-		content := "disks"
-		if n := len(s.GetVolumes()); n > 0 {
-			content += fmt.Sprintf(" (volumes: %d)", n)
-		}
-		if s.GetMemory() {
-			content += ", memory"
-		}
-		if s.GetConsistent() {
-			content += ", consistent"
-		}
-		if s.GetObstacle() != "" {
-			a.Warn([]string{"cannot revert to snapshot " + s.GetName() + ": " + s.GetObstacle()})
-		}
-		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), bytesize.Format(s.GetBytes()), content, ui.OneLine(s.GetDescription()))
-	}
-	return a.Table(t)
-}
-
-func allocSnapshotRevert(a *cli.App) *cobra.Command {
-	var task string
-	var yes, disksOnly bool
-	cmd := a.Remote("revert ALLOC NAME", "Revert a VM to a snapshot",
-		"Discards all data written since the snapshot. The VM resumes if the snapshot includes memory, and reboots otherwise. "+
-			"A stopped VM stays off. A VM of the kind vm returns to the snapshot's size, disks, networks and firmware, and disks that were added since go to the recycle bin. "+
-			"A job's VM keeps its settings and those disks. "+
-			"Memory cannot be loaded after the VM's devices, vCPUs or memory size have changed; use -disks-only then.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := checkUnprotected(a, "revert"); err != nil {
-				return err
-			}
-			storage.WarnRevert(ctx, a, c, args[0], task, args[1], disksOnly)
-			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", cli.Named(a, args[0]), args[1]); err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(ctx, storage.VolumeTimeout) // some pools copy each volume
-			defer cancel()
-			if _, err := c.Allocs.RevertAlloc(ctx, &berthv1.RevertAllocRequest{AllocId: args[0], Task: task, Name: args[1], DisksOnly: disksOnly}); err != nil {
-				return err
-			}
-			if err := awaitRevertedSettings(ctx, a, c); err != nil {
-				return err
-			}
-			a.Printf("Reverted %s to snapshot %s.\n", cli.Named(a, args[0]), args[1])
-			return nil
-		})
-	cmd.Flags().BoolVar(&disksOnly, "disks-only", false, "keep the VM's settings, and boot from the snapshot's disks even if the snapshot includes memory")
-	cli.RegisterTask(cmd, &task, "the only task")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	cmd.ValidArgsFunction = a.CompleteAllocs
-	return cmd
-}
-
-func allocSnapshotDelete(a *cli.App) *cobra.Command {
-	var task string
-	cmd := a.Remote("delete ALLOC NAME", "Delete a snapshot of a VM", "The VM is not affected.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			if _, err := c.Allocs.DeleteAllocSnapshot(ctx, &berthv1.DeleteAllocSnapshotRequest{AllocId: args[0], Task: task, Name: args[1]}); err != nil {
-				return err
-			}
-			a.Printf("Deleted snapshot %s.\n", args[1])
-			return nil
-		})
-	cli.RegisterTask(cmd, &task, "the only task")
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }

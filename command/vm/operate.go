@@ -3,7 +3,6 @@ package vm
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -17,29 +16,6 @@ import (
 
 // afterHostFailure describes what happens to a VM whose host is unreachable.
 const afterHostFailure = "a VM with only shared disks moves automatically once its host is fenced, and any other waits for its host"
-
-// vmPower returns stop, start and reboot.
-func vmPower(a *cli.App) []*cobra.Command {
-	commands := allocPower(a)
-	for i, cmd := range commands {
-		action := powerCommands[i].action
-		cmd.Use = action + " VM"
-		cmd.Long = strings.NewReplacer("until poweron", "until it is started", ", as a new allocation", "").Replace(cmd.Long)
-		if grace := cmd.Flag("grace"); grace != nil {
-			grace.Usage = "time that the guest has to shut down (default: the VM's own timeout)"
-		}
-		run := cmd.RunE
-		ForVM(a, cmd).RunE = func(cmd *cobra.Command, args []string) error {
-			return withVM(cmd.Context(), a, args, func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
-				if err := preparePower(ctx, a, c, vm, action); err != nil {
-					return err
-				}
-				return run(cmd, []string{vm.GetAllocId()})
-			})
-		}
-	}
-	return commands
-}
 
 // preparePower removes a declared power state that would undo the action, and resumes a VM that is to be started.
 // A VM without a host has no allocation to hold its power state, so a stop declares it.
@@ -72,72 +48,6 @@ func preparePower(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1
 		return err
 	}
 	return nil
-}
-
-func vmSetLogin(a *cli.App) *cobra.Command {
-	var f loginFlags
-	var saved []string
-	cmd := vmLeaf(a, "set-login VM USER", "Set a user's password or SSH keys in a VM", setLoginHelp,
-		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
-			if err := checkPlaced(a, vm); err != nil {
-				return err
-			}
-			q := &berthv1.SetGuestLoginRequest{AllocId: vm.GetAllocId(), Task: vm.GetTask(), User: args[0]}
-			for _, name := range saved {
-				key, err := savedKey(ctx, c, name)
-				if err != nil {
-					return err
-				}
-				q.SshKeys = append(q.SshKeys, key)
-			}
-			return setLogin(ctx, a, c, &f, q)
-		})
-	cmd.Example = "  berth vm set-login -password db debian\n  berth vm set-login -ssh-key alice -replace-keys db debian"
-	f.register(cmd)
-	cmd.Flags().StringArrayVar(&saved, "ssh-key", nil, "`name` of a saved key to authorize; repeatable")
-	return printsVM(a, cmd)
-}
-
-func vmSnapshots(a *cli.App) *cobra.Command {
-	return a.Group("snapshot", "Manage snapshots of a VM", "", ForVM(a, allocSnapshotCreate(a)), ForVM(a, allocSnapshotList(a)),
-		printsVM(a, ForVM(a, allocSnapshotRevert(a))), printsVM(a, ForVM(a, allocSnapshotDelete(a))))
-}
-
-func vmMigrate(a *cli.App) *cobra.Command {
-	cmd := AllocMigrate(a)
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if a.VM.GetKind() != "job" && a.VM.GetState() == berthv1.VMUnknown {
-			return problem.New(problem.Conflict, "", "cannot migrate VM %s: %s", a.VM.GetName(), a.VM.GetReason()).WithRemedy("%s", afterHostFailure)
-		}
-		return run(cmd, args)
-	}
-	ForVM(a, cmd)
-	cmd.Long = "If no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running on its current node. " +
-		"A stopped VM moves with its disks and stays stopped. Ctrl-C only stops watching."
-	return cmd
-}
-
-// vmExport is like alloc export, but checks the disk and the file before anything is copied.
-func vmExport(a *cli.App) *cobra.Command {
-	cmd := AllocExport(a)
-	run, yes := cmd.RunE, cmd.Flags().Bool("yes", false, "replace an existing file without asking")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		flag := func(name string) string { return cmd.Flag(name).Value.String() }
-		if len(args) < 2 || flag("image") != "" {
-			return run(cmd, args)
-		}
-		if disks := exportCandidates(a.VM); len(disks) > 1 && flag("disk") == "" && exportFormat(flag("format"), args[1]) != "ova" {
-			return problem.New(problem.Invalid, "", "VM %s has several disks: %s", a.VM.GetName(), strings.Join(disks, ", ")).
-				WithRemedy("choose one with -disk, or export all of them to an .ova file")
-		}
-		_, missing := os.Stat(args[1])
-		if err := a.Confirm(*yes || missing != nil || args[1] == "-", "Replace the file %s?", args[1]); err != nil {
-			return err
-		}
-		return run(cmd, args)
-	}
-	return ForVM(a, cmd)
 }
 
 // exportCandidates returns the disks that an export takes by default: the writable ones, and volumes only if there are no others.

@@ -16,61 +16,71 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// powerCommands are the commands that call PowerAlloc.
-var powerCommands = []struct{ name, action, short, long, doing, done string }{
-	{"poweroff", berthv1.PowerStop, "Shut a VM down and keep it stopped",
-		"Presses the power button, and cuts the power after the timeout. The VM keeps its disks and addresses, holds no CPU or memory, and stays stopped until poweron.",
-		"Stopping", "Stopped"},
-	{"poweron", berthv1.PowerStart, "Start a stopped VM",
-		"The VM starts on its node if it fits there, and otherwise on another, as a new allocation. A VM with local volumes waits for their node. Without capacity or quota, the command fails and the VM starts once they are available.",
-		"Starting", "Started"},
-	{"reboot", berthv1.PowerReboot, "Shut a VM down and boot it again",
-		"Presses the power button, and cuts the power after the timeout. The VM keeps its resources.",
-		"Rebooting", "Rebooted"},
+// powerVerb is a command that calls PowerAlloc. doing and done report its progress.
+type powerVerb struct{ name, action, short, long, doing, done string }
+
+// power returns the verbs that stop, start and reboot a VM.
+func (s Subject) power(a *cli.App) []*cobra.Command {
+	const shutdown = "Presses the power button, and cuts the power after the timeout. "
+	return []*cobra.Command{
+		s.powerCommand(a, powerVerb{s.pick("stop", "poweroff"), berthv1.PowerStop, "Shut a VM down and keep it stopped",
+			shutdown + "The VM keeps its disks and addresses, holds no CPU or memory, and stays stopped until " + s.pick("it is started.", "poweron."), "Stopping", "Stopped"}),
+		s.powerCommand(a, powerVerb{s.pick("start", "poweron"), berthv1.PowerStart, "Start a stopped VM",
+			"The VM starts on its node if it fits there, and otherwise on another" + s.pick(". ", ", as a new allocation. ") +
+				"A VM with local volumes waits for their node. Without capacity or quota, the command fails and the VM starts once they are available.", "Starting", "Started"}),
+		s.powerCommand(a, powerVerb{"reboot", berthv1.PowerReboot, "Shut a VM down and boot it again", shutdown + "The VM keeps its resources.", "Rebooting", "Rebooted"}),
+	}
 }
 
-func allocPower(a *cli.App) []*cobra.Command {
-	commands := make([]*cobra.Command, 0, len(powerCommands))
-	for _, p := range powerCommands {
-		var detach bool
-		var timeout time.Duration
-		var cmd *cobra.Command
-		req := &berthv1.PowerAllocRequest{Action: p.action}
-		cmd = a.Remote(p.name+" ALLOC", p.short, p.long, func(ctx context.Context, c *client.Client, args []string) error {
-			if a.VM != nil && args[0] == "" { // preparePower has changed the VM's definition
-				return showResult(ctx, a, nil, func() error { a.Printf("%s %s (on no host).\n", p.doing, a.VM.GetName()); return nil })
-			}
-			if req.AllocId = args[0]; cmd.Flags().Changed("grace") {
-				req.Timeout = durationpb.New(timeout)
-			}
-			alloc, err := c.Allocs.PowerAlloc(ctx, req)
-			verb := p.doing
-			if err == nil && !detach {
-				verb = p.done
-				alloc, err = watchPower(ctx, a, c, alloc)
-			}
-			if err != nil {
-				return err
-			}
-			return showResult(ctx, a, alloc, func() error {
-				at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
-				if a.VM == nil {
-					at = ui.ShortID(alloc.GetId()) + " " + at
-				}
-				a.Printf("%s %s (%s).\n", verb, cli.Named(a, alloc.Name()), at)
-				return nil
-			})
-		})
-		if p.action != berthv1.PowerStart {
-			cmd.Flags().BoolVar(&req.Force, "force", false, "cut the power immediately; the guest loses unsaved data")
-			cmd.Flags().DurationVar(&timeout, "grace", 0, "time that the guest has to shut down (default: the task's kill_timeout)")
+func (s Subject) powerCommand(a *cli.App, p powerVerb) *cobra.Command {
+	var detach bool
+	var timeout time.Duration
+	var cmd *cobra.Command
+	req := &berthv1.PowerAllocRequest{Action: p.action}
+	order := func(ctx context.Context, c *client.Client, args []string) error {
+		if req.AllocId = args[0]; cmd.Flags().Changed("grace") {
+			req.Timeout = durationpb.New(timeout)
 		}
-		cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
-		a.WithOutput(cmd)
-		cmd.ValidArgsFunction = a.CompleteAllocs
-		commands = append(commands, cmd)
+		return orderPower(ctx, a, c, p, req, detach)
 	}
-	return commands
+	if s == ByAlloc {
+		cmd = s.verb(a, p.name, "", p.short, p.long, nil, order)
+	} else { // a VM without an allocation can be stopped and started too
+		cmd = vmLeaf(a, p.name+" VM", p.short, p.long, func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
+			if err := preparePower(ctx, a, c, vm, p.action); err != nil {
+				return err
+			} else if vm.GetAllocId() == "" {
+				return report(ctx, a, "%s %s (on no host).", p.doing, vm.GetName())
+			}
+			return order(ctx, c, []string{vm.GetAllocId()})
+		})
+	}
+	if p.action != berthv1.PowerStart {
+		cmd.Flags().BoolVar(&req.Force, "force", false, "cut the power immediately; the guest loses unsaved data")
+		cmd.Flags().DurationVar(&timeout, "grace", 0, "time that the guest has to shut down (default: "+s.pick("the VM's own timeout", "the task's kill_timeout")+")")
+	}
+	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
+	return a.WithOutput(cmd)
+}
+
+func orderPower(ctx context.Context, a *cli.App, c *client.Client, p powerVerb, req *berthv1.PowerAllocRequest, detach bool) error {
+	alloc, err := c.Allocs.PowerAlloc(ctx, req)
+	verb := p.doing
+	if err == nil && !detach {
+		verb = p.done
+		alloc, err = watchPower(ctx, a, c, alloc)
+	}
+	if err != nil {
+		return err
+	}
+	return showResult(ctx, a, alloc, func() error {
+		at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
+		if a.VM == nil {
+			at = ui.ShortID(alloc.GetId()) + " " + at
+		}
+		a.Printf("%s %s (%s).\n", verb, cli.Named(a, alloc.Name()), at)
+		return nil
+	})
 }
 
 // watchPower waits until an instance has reached the power state of ordered, and returns its

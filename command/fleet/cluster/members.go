@@ -20,7 +20,7 @@ func MemberCommands(core *cli.App) []*cobra.Command {
 }
 
 func (a *app) serverList() *cobra.Command {
-	cmd := cli.List(a.App, "list", "List the servers", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Member, error) {
+	return cli.List(a.App, "list", "List the servers", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Member, error) {
 		r, err := c.Status.GetMembers(ctx, &berthv1.GetMembersRequest{})
 		return r.GetMembers(), err
 	}, cli.Table[*berthv1.Member]{
@@ -34,8 +34,6 @@ func (a *app) serverList() *cobra.Command {
 			return []any{cmp.Or(m.GetName(), ui.ShortID(m.GetId())), ui.Status(m.GetState()), role, m.GetAuthMode(), m.GetGrpcAddress(), m.GetHttpAddress(), m.GetRaftAddress(), m.GetGossipAddress(), m.GetVersion(), m.GetRegion()}
 		},
 	}.Printer(a.App))
-	cmd.ValidArgsFunction = cobra.NoFileCompletions
-	return cmd
 }
 
 func (a *app) serverJoin() *cobra.Command {

@@ -45,12 +45,9 @@ func (a *app) joinTokenList() *cobra.Command {
 }
 
 func (a *app) joinTokenDelete() *cobra.Command {
-	return a.Remote("delete ID", "Delete a join token", "Hosts that have joined with the token are not affected.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			if _, err := c.Cluster.DeleteJoinToken(ctx, &berthv1.DeleteJoinTokenRequest{Id: args[0]}); err != nil {
-				return err
-			}
-			a.Printf("Deleted join token %s.\n", args[0])
-			return nil
+	return cli.Delete(a.App, "delete ID", "Delete a join token", "Hosts that have joined with the token are not affected.", "join token",
+		func(ctx context.Context, c *client.Client, name string) error {
+			_, err := c.Cluster.DeleteJoinToken(ctx, &berthv1.DeleteJoinTokenRequest{Id: name})
+			return err
 		})
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/internal/cli"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -23,7 +22,7 @@ func (a *app) warnNodeVolumes(ctx context.Context, c *client.Client, n *berthv1.
 
 // warnNodeDisks names the disks that removing a node abandons.
 func (a *app) warnNodeDisks(ctx context.Context, c *client.Client, n *berthv1.Node) {
-	r, err := cli.RetainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})
+	r, err := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})
 	if err != nil {
 		a.Warn([]string{"instances whose disks are on the node start elsewhere with empty disks; they cannot be listed: " + err.Error()})
 		return

@@ -12,7 +12,7 @@ import (
 
 // awaitDisks prints the disks that must still be copied off the node, and records them in w.disks.
 func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
-	r, err := cli.RetainedDisks(ctx, w.client, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})
+	r, err := w.client.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})
 	if err != nil {
 		return err
 	}

@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -36,14 +35,4 @@ func Resources(ctx context.Context, c *client.Client, kind string) ([]*berthv1.R
 // valid for the listed type.
 func RegisterFilter(cmd *cobra.Command, filter *string, example string) {
 	cmd.Flags().StringVar(filter, "filter", "", "list only items that match `expression`, such as '"+example+"'; use -json to see the available fields")
-}
-
-// RetainedDisks queries the recycle bin. The result is empty for servers that predate the recycle
-// bin.
-func RetainedDisks(ctx context.Context, c *client.Client, q *berthv1.ListRetainedDisksRequest) (*berthv1.ListRetainedDisksResponse, error) {
-	r, err := c.Recycle.ListRetainedDisks(ctx, q)
-	if problem.Is(err, problem.Unsupported) {
-		return &berthv1.ListRetainedDisksResponse{}, nil
-	}
-	return r, err
 }

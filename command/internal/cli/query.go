@@ -36,6 +36,17 @@ func List[M proto.Message](a *App, use, short, long string, fetch Fetch[[]M], te
 	}))
 }
 
+// Delete returns a command that deletes the object that its argument names. noun is the object's type.
+func Delete(a *App, use, short, long, noun string, remove func(ctx context.Context, c *client.Client, name string) error) *cobra.Command {
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
+		if err := remove(ctx, c, args[0]); err != nil {
+			return err
+		}
+		a.Printf("Deleted %s %s.\n", noun, args[0])
+		return nil
+	})
+}
+
 // Table declares how a list is printed as text.
 type Table[T any] struct {
 	// Empty, if set, is printed in place of a table without rows.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/near"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // runFunc is the body of a command.
@@ -118,13 +117,6 @@ func ListOf(status *cobra.Command, short string) *cobra.Command {
 	status.Use, status.Short, status.Long = "list", short, ""
 	status.ValidArgsFunction = cobra.NoFileCompletions
 	return status
-}
-
-// ClusterLeaf is like Leaf for a command that calls ClusterService.
-func (a *App) ClusterLeaf(use, short, long string, do func(context.Context, berthv1.ClusterServiceClient, []string) error) *cobra.Command {
-	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
-		return do(ctx, c.Cluster, args)
-	})
 }
 
 // AnnotationDaemon marks commands that run a daemon. `berth server` runs a daemon and also has

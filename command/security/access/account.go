@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -36,13 +37,13 @@ func (a *app) accountStatus() *cobra.Command {
 func (a *app) accountUpdate() *cobra.Command {
 	var f userFlags
 	var cmd *cobra.Command
-	cmd = a.userLeaf("update", "Change your display name or SSH keys", "Each flag replaces the current value, and an empty one removes it.",
-		func(ctx context.Context, users berthv1.UserServiceClient, _ []string) error {
+	cmd = a.Remote("update", "Change your display name or SSH keys", "Each flag replaces the current value, and an empty one removes it.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
 			q, err := f.changes(a, cmd)
 			if err != nil {
 				return err
 			}
-			user, err := users.UpdateAccount(ctx, &berthv1.UpdateAccountRequest{DisplayName: q.DisplayName, SshKeys: q.GetSshKeys()})
+			user, err := c.Users.UpdateAccount(ctx, &berthv1.UpdateAccountRequest{DisplayName: q.DisplayName, SshKeys: q.GetSshKeys()})
 			if err != nil {
 				return err
 			}
@@ -53,25 +54,25 @@ func (a *app) accountUpdate() *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-// confirmedLeaf is like userLeaf for a command that first asks for the user's password.
-func (a *app) confirmedLeaf(use, short, long string, do func(ctx context.Context, users berthv1.UserServiceClient, password string, args []string) error) *cobra.Command {
-	return a.userLeaf(use, short, long+" "+promptHelp, func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+// confirmedLeaf is like Remote for a command that first asks for the user's password.
+func (a *app) confirmedLeaf(use, short, long string, do func(ctx context.Context, c *client.Client, password string, args []string) error) *cobra.Command {
+	return a.Remote(use, short, long+" "+promptHelp, func(ctx context.Context, c *client.Client, args []string) error {
 		password, err := a.ask("Current password", true)
 		if err != nil {
 			return err
 		}
-		return do(ctx, users, password, args)
+		return do(ctx, c, password, args)
 	})
 }
 
 func (a *app) accountPassword() *cobra.Command {
 	return a.confirmedLeaf("password", "Change your password, and end your other logins", "Asks for the current password and the new one.",
-		func(ctx context.Context, users berthv1.UserServiceClient, password string, _ []string) error {
+		func(ctx context.Context, c *client.Client, password string, _ []string) error {
 			next, err := a.askNewPassword()
 			if err != nil {
 				return err
 			}
-			changed, err := users.ChangePassword(ctx, &berthv1.ChangePasswordRequest{Password: password, NewPassword: next})
+			changed, err := c.Users.ChangePassword(ctx, &berthv1.ChangePasswordRequest{Password: password, NewPassword: next})
 			if err != nil {
 				return err
 			}
@@ -88,8 +89,8 @@ func (a *app) accountPassword() *cobra.Command {
 func (a *app) accountTOTP() *cobra.Command {
 	return a.confirmedLeaf("totp [NAME]", "Add an authenticator app as a second factor",
 		"Asks for your password, prints a key to enter in the app, and asks for the app's code. The console shows the key as a QR code.",
-		func(ctx context.Context, users berthv1.UserServiceClient, password string, args []string) error {
-			started, err := users.StartSecondFactor(ctx, &berthv1.StartSecondFactorRequest{Password: password, Kind: berthv1.SecondFactor_totp, Name: strings.Join(args, "")})
+		func(ctx context.Context, c *client.Client, password string, args []string) error {
+			started, err := c.Users.StartSecondFactor(ctx, &berthv1.StartSecondFactorRequest{Password: password, Kind: berthv1.SecondFactor_totp, Name: strings.Join(args, "")})
 			if err != nil {
 				return err
 			}
@@ -99,7 +100,7 @@ func (a *app) accountTOTP() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				codes, err := users.FinishSecondFactor(ctx, &berthv1.FinishSecondFactorRequest{Code: code})
+				codes, err := c.Users.FinishSecondFactor(ctx, &berthv1.FinishSecondFactorRequest{Code: code})
 				if a.Term.In && problem.Is(err, problem.Invalid) {
 					a.PrintError(err)
 					continue
@@ -122,8 +123,8 @@ func (a *app) printRecoveryCodes(r *berthv1.RecoveryCodes) {
 
 func (a *app) accountRemoveFactor() *cobra.Command {
 	return a.confirmedLeaf("remove-factor NAME", "Remove an authenticator app or a passkey", "Asks for your password. `berth account status` lists the names.",
-		func(ctx context.Context, users berthv1.UserServiceClient, password string, args []string) error {
-			_, err := users.RemoveSecondFactor(ctx, &berthv1.RemoveSecondFactorRequest{Password: password, Name: args[0]})
+		func(ctx context.Context, c *client.Client, password string, args []string) error {
+			_, err := c.Users.RemoveSecondFactor(ctx, &berthv1.RemoveSecondFactorRequest{Password: password, Name: args[0]})
 			if err == nil {
 				a.Printf("Removed second factor %s.\n", args[0])
 			}
@@ -133,8 +134,8 @@ func (a *app) accountRemoveFactor() *cobra.Command {
 
 func (a *app) accountRecoveryCodes() *cobra.Command {
 	return a.confirmedLeaf("recovery-codes", "Replace your recovery codes", "Asks for your password.",
-		func(ctx context.Context, users berthv1.UserServiceClient, password string, _ []string) error {
-			codes, err := users.ReplaceRecoveryCodes(ctx, &berthv1.ReplaceRecoveryCodesRequest{Password: password})
+		func(ctx context.Context, c *client.Client, password string, _ []string) error {
+			codes, err := c.Users.ReplaceRecoveryCodes(ctx, &berthv1.ReplaceRecoveryCodesRequest{Password: password})
 			a.printRecoveryCodes(codes)
 			return err
 		})

@@ -79,10 +79,8 @@ func (a *app) printCapabilities(p *berthv1.Policy) {
 }
 
 func (a *app) policyDelete() *cobra.Command {
-	return a.Remote("delete NAME", "Delete a policy that no active token uses", "", func(ctx context.Context, c *client.Client, args []string) (err error) {
-		if _, err = c.Auth.DeletePolicy(ctx, &berthv1.DeletePolicyRequest{Name: args[0]}); err == nil {
-			a.Printf("Deleted policy %s.\n", args[0])
-		}
+	return cli.Delete(a.App, "delete NAME", "Delete a policy that no active token uses", "", "policy", func(ctx context.Context, c *client.Client, name string) error {
+		_, err := c.Auth.DeletePolicy(ctx, &berthv1.DeletePolicyRequest{Name: name})
 		return err
 	})
 }

@@ -23,42 +23,31 @@ func UserCommands(core *cli.App) *cobra.Command {
 		a.userCreate(), a.userList(), a.userStatus(), a.userUpdate(), a.userSetDisabled(true), a.userSetDisabled(false), a.userReset(), a.userDelete())
 }
 
-// userLeaf is like Leaf for a command that calls UserService.
-func (a *app) userLeaf(use, short, long string, do func(context.Context, berthv1.UserServiceClient, []string) error) *cobra.Command {
-	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
-		return do(ctx, c.Users, args)
-	})
-}
-
 func (a *app) userCreate() *cobra.Command {
 	var f userFlags
 	var local bool
 	var cmd *cobra.Command
-	cmd = a.userLeaf("create NAME", "Create a user and print an invitation",
+	cmd = cli.Query(a.App, "create NAME", "Create a user and print an invitation",
 		"The user opens the invitation's link and chooses a password. If the LDAP directory has a user of this name, that user is added instead, without an invitation.",
-		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.InvitedUser, error) {
 			fields, err := f.changes(a, cmd)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			created, err := users.CreateUser(ctx, &berthv1.CreateUserRequest{
+			return c.Users.CreateUser(ctx, &berthv1.CreateUserRequest{
 				Name: args[0], DisplayName: f.displayName, Groups: fields.GetGroups().GetValues(), Policies: fields.GetPolicies().GetValues(), Unix: fields.GetUnix(), Local: local,
 			})
-			if err != nil {
-				return err
-			}
-			return a.Show(created, func() error {
-				if created.GetInvitation() == nil {
-					a.Printf("Added user %s from the directory.\n", created.GetUser().GetName())
-					return nil
-				}
-				a.printInvitation("Created", created)
+		}, func(created *berthv1.InvitedUser) error {
+			if created.GetInvitation() == nil {
+				a.Printf("Added user %s from the directory.\n", created.GetUser().GetName())
 				return nil
-			})
+			}
+			a.printInvitation("Created", created)
+			return nil
 		})
 	f.register(cmd)
 	cmd.Flags().BoolVar(&local, "local", false, "create a local user even if the directory has this name or is unreachable")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 // printInvitation writes only the link to standard output.
@@ -101,28 +90,23 @@ func factorNames(u *berthv1.User) string {
 
 func (a *app) userList() *cobra.Command {
 	var filter string
-	cmd := a.userLeaf("list", "List users", "Directory and OIDC users appear after their first login.", func(ctx context.Context, users berthv1.UserServiceClient, _ []string) error {
-		all, err := client.All(ctx, users.ListUsers, &berthv1.ListUsersRequest{Filter: filter}, (*berthv1.ListUsersResponse).GetUsers)
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a.App, all, func() error {
-			t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "SOURCE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ROLES", Shrink: 12},
-				ui.Column{Title: "GROUPS", Shrink: 12}, ui.Column{Title: "SECOND FACTORS", Drop: 1}, ui.Column{Title: "LAST LOGIN", Drop: 2})
-			for _, u := range all {
-				t.Add(u.GetName(), u.GetSource().String(), userState(u), strings.Join(u.GetPolicies(), ","), strings.Join(u.GetGroups(), ","), factorNames(u), lastLogin(u))
-			}
-			return a.Table(t)
-		})
-	})
+	cmd := cli.List(a.App, "list", "List users", "Directory and OIDC users appear after their first login.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.User, error) {
+		return client.All(ctx, c.Users.ListUsers, &berthv1.ListUsersRequest{Filter: filter}, (*berthv1.ListUsersResponse).GetUsers)
+	}, cli.Table[*berthv1.User]{
+		Columns: []ui.Column{{Title: "NAME"}, {Title: "SOURCE"}, {Title: "STATUS"}, {Title: "ROLES", Shrink: 12},
+			{Title: "GROUPS", Shrink: 12}, {Title: "SECOND FACTORS", Drop: 1}, {Title: "LAST LOGIN", Drop: 2}},
+		Row: func(u *berthv1.User) []any {
+			return []any{u.GetName(), u.GetSource().String(), userState(u), strings.Join(u.GetPolicies(), ","), strings.Join(u.GetGroups(), ","), factorNames(u), lastLogin(u)}
+		},
+	}.Printer(a.App))
 	cli.RegisterFilter(cmd, &filter, `source == "ldap"`)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) userStatus() *cobra.Command {
-	cmd := a.userLeaf("status USER", "Show a user", "`berth token list -user USER` lists the user's logins and tokens.",
-		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
-			user, err := users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
+	cmd := a.Remote("status USER", "Show a user", "`berth token list -user USER` lists the user's logins and tokens.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			user, err := c.Users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
 			if err != nil {
 				return err
 			}
@@ -169,15 +153,15 @@ func (a *app) userUpdate() *cobra.Command {
 	var f userFlags
 	var confirm bool
 	var cmd *cobra.Command
-	cmd = a.userLeaf("update USER", "Change a user's roles, groups, keys or Unix IDs",
+	cmd = a.Remote("update USER", "Change a user's roles, groups, keys or Unix IDs",
 		"Each flag replaces the current value, and an empty one removes it, as in -role ''. Changes apply to the user's logins, tokens and open streams immediately.",
-		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) error {
 			q, err := f.changes(a, cmd)
 			if err != nil {
 				return err
 			}
 			q.Name, q.Confirm = args[0], confirm
-			user, err := users.UpdateUser(ctx, q)
+			user, err := c.Users.UpdateUser(ctx, q)
 			if err != nil {
 				return err
 			}
@@ -195,8 +179,8 @@ func (a *app) userSetDisabled(disabled bool) *cobra.Command {
 		use, short, done = "disable USER", "Disable a user, and end the user's logins, tokens and streams", "Disabled user %s, and revoked the user's logins and tokens.\n"
 		long = "The user keeps roles and memberships, and the user's workloads keep running."
 	}
-	return a.userLeaf(use, short, long, func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
-		user, err := users.UpdateUser(ctx, &berthv1.UpdateUserRequest{Name: args[0], Disabled: &disabled})
+	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
+		user, err := c.Users.UpdateUser(ctx, &berthv1.UpdateUserRequest{Name: args[0], Disabled: &disabled})
 		if err == nil {
 			a.Printf(done, user.GetName())
 		}
@@ -206,40 +190,36 @@ func (a *app) userSetDisabled(disabled bool) *cobra.Command {
 
 func (a *app) userReset() *cobra.Command {
 	var q berthv1.ResetUserRequest
-	cmd := a.userLeaf("reset USER", "Revoke a user's logins and tokens, and replace the password with an invitation",
+	cmd := cli.Query(a.App, "reset USER", "Revoke a user's logins and tokens, and replace the password with an invitation",
 		"The passwords of directory and OIDC users stay as they are.",
-		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.InvitedUser, error) {
 			q.Name = args[0]
-			reset, err := users.ResetUser(ctx, &q)
-			if err != nil {
-				return err
-			}
-			return a.Show(reset, func() error {
-				if reset.GetInvitation() == nil {
-					a.Printf("Reset user %s. The directory or OIDC provider still has the same password.\n", reset.GetUser().GetName())
-					return nil
-				}
-				a.printInvitation("Reset", reset)
+			return c.Users.ResetUser(ctx, &q)
+		}, func(reset *berthv1.InvitedUser) error {
+			if reset.GetInvitation() == nil {
+				a.Printf("Reset user %s. The directory or OIDC provider still has the same password.\n", reset.GetUser().GetName())
 				return nil
-			})
+			}
+			a.printInvitation("Reset", reset)
+			return nil
 		})
 	cmd.Flags().BoolVar(&q.SecondFactors, "second-factors", false, "also remove the authenticator apps, passkeys and recovery codes")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) userDelete() *cobra.Command {
 	var yes bool
-	cmd := a.userLeaf("delete USER", "Delete a user, with the user's roles, logins and tokens",
+	cmd := a.Remote("delete USER", "Delete a user, with the user's roles, logins and tokens",
 		"The user's workloads keep running. A directory or OIDC user can log in again, as a new user; `berth user disable` prevents that.",
-		func(ctx context.Context, users berthv1.UserServiceClient, args []string) error {
-			user, err := users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
+		func(ctx context.Context, c *client.Client, args []string) error {
+			user, err := c.Users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
 			if err != nil {
 				return err
 			}
 			if err := a.Confirm(yes, "Delete user %s permanently?", user.GetName()); err != nil {
 				return err
 			}
-			if _, err = users.DeleteUser(ctx, &berthv1.DeleteUserRequest{Name: user.GetId()}); err == nil {
+			if _, err = c.Users.DeleteUser(ctx, &berthv1.DeleteUserRequest{Name: user.GetId()}); err == nil {
 				a.Printf("Deleted user %s.\n", user.GetName())
 			}
 			return err

@@ -28,13 +28,13 @@ func Commands(a *cli.App) *cobra.Command {
 	q := &berthv1.CreateVolumeRequest{Spec: &berthv1.VolumeSpec{}}
 	var restore *cobra.Command
 	var size string
-	create := backupCommand(a, vm.AllocBackupCreate, "create SOURCE", "Back up a volume or a VM",
+	create := backupCommand(a, vm.ByAlloc.BackupCreate, "create SOURCE", "Back up a volume or a VM",
 		"A VM's backup has all of its disks at one instant, including its volumes. The backup block of the volume, or of the VM's group, sets the default target and the number of backups to keep.", backUpVolume, nil)
-	list := backupCommand(a, vm.AllocBackupList, "list [SOURCE]", "List the backups of a volume or a VM, or all backups at the targets",
+	list := backupCommand(a, vm.ByAlloc.BackupList, "list [SOURCE]", "List the backups of a volume or a VM, or all backups at the targets",
 		"A volume does not have to exist. For a deleted VM, omit SOURCE or use -machine. Without SOURCE, the list covers the selected namespace, or else all that you may read.", listVolumeBackups, storage.ListStoredBackups)
-	verify := backupCommand(a, vm.AllocBackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
+	verify := backupCommand(a, vm.ByAlloc.BackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", verifyVolumeBackup, storage.VerifyBackupTarget)
-	restore = backupCommand(a, vm.AllocBackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
+	restore = backupCommand(a, vm.ByAlloc.BackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
 		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, one of its disks becomes a new volume instead.",
 		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) (err error) {
 			if q.Spec.SizeMib, err = storage.ParseMiB("-size", size); err != nil {
@@ -112,7 +112,7 @@ func orVMName(a *cli.App, cmd *cobra.Command, args []string, run func(*cobra.Com
 	}
 	noMatch := func(err error) bool { return problem.Is(err, problem.NotFound) || problem.Is(err, problem.Denied) }
 	named, err := vm.GetVM(cmd.Context(), c, args[0])
-	if noMatch(err) || problem.Is(err, problem.Unsupported) {
+	if noMatch(err) {
 		return run(cmd, args)
 	} else if err != nil {
 		return err
@@ -135,7 +135,8 @@ func orVMName(a *cli.App, cmd *cobra.Command, args []string, run func(*cobra.Com
 	if otherTask {
 		return cli.UsageError(cmd, "VM %s is task %q, not %q", args[0], named.GetTask(), task)
 	}
-	return vm.ForVM(a, &cobra.Command{RunE: run}).RunE(cmd, args)
+	_ = cmd.Flags().Set("task", named.GetTask()) // any string is valid
+	return vm.OnPlaced(a, named, func() error { return run(cmd, []string{named.GetAllocId()}) })
 }
 
 func backUpVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) error {

@@ -15,7 +15,7 @@ import (
 )
 
 func (a app) list() *cobra.Command {
-	cmd := a.leaf("list", "List the peers with their health and capacity", "CPU, memory and GPUs are allocated of total. The figures of a disconnected peer are its last report.",
+	cmd := a.Remote("list", "List the peers with their health and capacity", "CPU, memory and GPUs are allocated of total. The figures of a disconnected peer are its last report.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			r, err := c.Peering.ListPeers(ctx, &berthv1.ListPeersRequest{})
 			if err != nil {
@@ -61,15 +61,11 @@ func (a app) printPeers(r *berthv1.ListPeersResponse) error {
 }
 
 func (a app) services() *cobra.Command {
-	cmd := a.leaf("list", "List the services that peers export to this cluster", "STATUS is the peer's last report. List this cluster's exports with `berth get exported_service`.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
+	return cli.List(a.App, "list", "List the services that peers export to this cluster", "STATUS is the peer's last report. List this cluster's exports with `berth get exported_service`.",
+		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Import, error) {
 			r, err := c.Peering.ListImports(ctx, &berthv1.ListImportsRequest{})
-			if err != nil {
-				return err
-			}
-			return cli.ShowList(a.App, r.GetImports(), func() error { return a.printImports(r.GetImports()) })
-		})
-	return a.WithOutput(cmd)
+			return r.GetImports(), err
+		}, a.printImports)
 }
 
 func (a app) printImports(imports []*berthv1.Import) error {

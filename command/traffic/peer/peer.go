@@ -33,13 +33,6 @@ func Commands(core *cli.App) *cobra.Command {
 		a.token(), a.join(), a.list(), a.Group("service", "Inspect the services of peers", "", a.services()), a.end())
 }
 
-// leaf returns a command that calls the API.
-func (a app) leaf(use, short, long string, do func(context.Context, *client.Client, []string) error) *cobra.Command {
-	return a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
-		return do(ctx, c, args)
-	})
-}
-
 func registerNamespaces(cmd *cobra.Command, namespaces *[]string) {
 	cmd.Flags().StringSliceVar(namespaces, "share", nil, "`namespaces` that exchange services with the peer, comma-separated (default: all)")
 }
@@ -47,7 +40,7 @@ func registerNamespaces(cmd *cobra.Command, namespaces *[]string) {
 func (a app) token() *cobra.Command {
 	var ttl time.Duration
 	q := &berthv1.CreatePeeringTokenRequest{}
-	cmd := a.leaf("token REGION", "Create the one-time token with which a cluster becomes a peer",
+	cmd := a.Remote("token REGION", "Create the one-time token with which a cluster becomes a peer",
 		"Prints the token on standard output. It replaces an unused token for that region. The other cluster's servers must reach the peering port (default 7465) of this cluster's servers.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			q.Region, q.Ttl = args[0], durationpb.New(ttl)
@@ -69,7 +62,7 @@ func (a app) token() *cobra.Command {
 
 func (a app) join() *cobra.Command {
 	q := &berthv1.JoinPeeringRequest{}
-	cmd := a.leaf("join TOKEN", "Become a peer of the cluster that created a token",
+	cmd := a.Remote("join TOKEN", "Become a peer of the cluster that created a token",
 		"Use - to read the token from standard input. If that cluster cannot be reached, the command fails, and the servers keep trying until `berth peer delete`.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			if q.Secret = args[0]; args[0] == "-" {
@@ -97,7 +90,7 @@ func (a app) join() *cobra.Command {
 
 func (a app) end() *cobra.Command {
 	var yes bool
-	cmd := a.leaf("delete REGION", "Delete a peering",
+	cmd := a.Remote("delete REGION", "Delete a peering",
 		"Deletes the peer's trust bundle and services, and closes its connections. The peer is notified if the link works. Only a new token restores the peering.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			get := &berthv1.GetResourceRequest{Kind: traffickind.Peering.Name, Name: args[0]}

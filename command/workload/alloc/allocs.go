@@ -24,9 +24,8 @@ import (
 // Commands returns `berth alloc`.
 func Commands(a *cli.App) *cobra.Command {
 	cmd := a.Group("alloc", "Inspect and control allocations", "",
-		cli.ListOf(allocStatus(a), "List allocations"), allocStatus(a), allocLogs(a), allocExec(a), allocStop(a), storage.AllocStartEmpty(a), vm.AllocMigrate(a), allocRestart(a), allocSignal(a), allocFS(a),
-		vm.AllocConsole(a), vm.AllocSetLogin(a), vm.AllocScreenshot(a), vm.AllocSnapshots(a), vm.AllocExport(a), vm.AllocClone(a))
-	cmd.AddCommand(vm.AllocControls(a)...)
+		cli.ListOf(allocStatus(a), "List allocations"), allocStatus(a), allocLogs(a), allocExec(a), allocStop(a), storage.AllocStartEmpty(a), allocRestart(a), allocSignal(a), allocFS(a))
+	cmd.AddCommand(vm.AllocCommands(a)...)
 	return cmd
 }
 

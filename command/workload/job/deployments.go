@@ -33,29 +33,25 @@ func DeploymentCommands(a *cli.App) *cobra.Command {
 
 func deploymentList(a *cli.App) *cobra.Command {
 	var job, filter string
-	cmd := a.Remote("list", "List deployments", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := client.All(ctx, c.Deployments.ListDeployments, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter}, (*berthv1.ListDeploymentsResponse).GetDeployments)
-		if err != nil {
-			return err
+	cmd := cli.List(a, "list", "List deployments", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Deployment, error) {
+		return client.All(ctx, c.Deployments.ListDeployments, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter}, (*berthv1.ListDeploymentsResponse).GetDeployments)
+	}, func(list []*berthv1.Deployment) error {
+		if len(list) == 0 {
+			a.Printf("No deployments in namespace %s. Only jobs with an update block have deployments.\n", a.Client.Namespace())
+			return nil
 		}
-		return cli.ShowList(a, list, func() error {
-			if len(list) == 0 {
-				a.Printf("No deployments in namespace %s. Only jobs with an update block have deployments.\n", c.Namespace())
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "DEPLOYMENT"}, ui.Column{Title: "JOB", Shrink: 8}, cli.NamespaceColumn, ui.Column{Title: "VERSION", Right: true},
-				ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "STARTED", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
-			for _, d := range list {
-				healthy, desired := deploymentTotals(d)
-				t.Add(ui.ShortID(d.GetId()), d.GetJob(), a.NamespaceCell(d.GetNamespace()), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
-					ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
-			}
-			return a.Table(t)
-		})
+		t := ui.NewTable(ui.Column{Title: "DEPLOYMENT"}, ui.Column{Title: "JOB", Shrink: 8}, cli.NamespaceColumn, ui.Column{Title: "VERSION", Right: true},
+			ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "STARTED", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
+		for _, d := range list {
+			healthy, desired := deploymentTotals(d)
+			t.Add(ui.ShortID(d.GetId()), d.GetJob(), a.NamespaceCell(d.GetNamespace()), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
+				ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
+		}
+		return a.Table(t)
 	})
 	cmd.Flags().StringVar(&job, "job", "", "list only the deployments of this `job`")
 	cli.RegisterFilter(cmd, &filter, `status == "running"`)
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 // deploymentTotals sums the healthy and desired instances of all groups.

@@ -213,12 +213,9 @@ func parseTime(flag, text string, now time.Time) (*timestamppb.Timestamp, error)
 }
 
 func reservationDelete(a *cli.App) *cobra.Command {
-	cmd := a.Remote("delete NAME", "Delete a reservation and release its nodes", "Running allocations are not affected.", func(ctx context.Context, c *client.Client, args []string) error {
-		if _, err := c.Reservations.DeleteReservation(ctx, &berthv1.DeleteReservationRequest{Name: args[0]}); err != nil {
-			return err
-		}
-		a.Printf("Deleted reservation %s.\n", args[0])
-		return nil
+	cmd := cli.Delete(a, "delete NAME", "Delete a reservation and release its nodes", "Running allocations are not affected.", "reservation", func(ctx context.Context, c *client.Client, name string) error {
+		_, err := c.Reservations.DeleteReservation(ctx, &berthv1.DeleteReservationRequest{Name: name})
+		return err
 	})
 	cmd.ValidArgsFunction = completeReservations(a)
 	return cmd
