@@ -65,27 +65,18 @@ func (c *interceptor) stream(ctx context.Context, desc *grpc.StreamDesc, conn *g
 		return nil, c.decode(context.Cause(ctx), err)
 	}
 	// Use the caller's context, because the stream's context is also cancelled on a normal close.
-	return &decodingStream{
-		ClientStream: stream, interceptor: c, cancelCause: func() error { return context.Cause(ctx) },
-		checkFeatures: func(req any) error { return checkFeatures(ctx, conn, req) },
-	}, nil
+	return &decodingStream{ClientStream: stream, interceptor: c, cancelCause: func() error { return context.Cause(ctx) }}, nil
 }
 
 // decodingStream converts a stream's errors to *problem.Error.
 type decodingStream struct {
 	grpc.ClientStream
-	interceptor   *interceptor
-	cancelCause   func() error // the cause of the caller's cancellation, or nil
-	checkFeatures func(req any) error
-	received      bool
+	interceptor *interceptor
+	cancelCause func() error // the cause of the caller's cancellation, or nil
+	received    bool
 }
 
 func (s *decodingStream) SendMsg(m any) error {
-	if req, ok := m.(interface{ GetPrivate() bool }); ok && req.GetPrivate() { // an older server would share the image
-		if err := s.checkFeatures(m); err != nil {
-			return err
-		}
-	}
 	s.interceptor.applyDefaults(m)
 	return s.interceptor.decode(s.cancelCause(), s.ClientStream.SendMsg(m))
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/berthd/berth/scheduler/internal/index"
 )
 
-// poolLevel is the feature level from which agents have storage pools.
+// poolLevel is the feature level from which agents have storage pools. Such old agents are refused now, but
+// the FSM replays old logs through these checks.
 const poolLevel = 3
 
 // sharedLevel is the feature level from which agents have shared volumes.

@@ -75,12 +75,6 @@ func (res *Result) Assignment(i int) *berthv1.Assignment {
 // NodeAt returns the node in a slot, or nil. A slot is valid until its node is removed.
 func (f *Fleet) NodeAt(slot int32) *berthv1.Node { return f.nodes[slot].node }
 
-// SlotOf returns a node's slot, and reports whether the node is known.
-func (f *Fleet) SlotOf(nodeID string) (int32, bool) {
-	slot, ok := f.slots[nodeID]
-	return slot, ok
-}
-
 // Release removes an instance that PlaceInto has placed.
 func (f *Fleet) Release(g *Group, slot int32, grant *topology.Grant) {
 	own := f.cacheEntry(g).instancesIn(f)

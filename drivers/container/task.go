@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 )
 
 const recordFile = "container.json"
@@ -77,11 +78,7 @@ func (d *Driver) open(t *drivers.Task) (*task, error) {
 }
 
 func (c *task) save() error {
-	data, err := json.Marshal(c.record)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(c.dir, recordFile), data, 0o600, atomicfile.NoSync)
+	return jsonfile.Write(filepath.Join(c.dir, recordFile), c.record, 0o600, atomicfile.NoSync)
 }
 
 func (c *task) handle() *drivers.Handle {

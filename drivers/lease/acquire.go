@@ -5,13 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/berthd/berth/internal/lib/delay"
-	"github.com/berthd/berth/internal/storage/persist"
 )
 
 // Take acquires the lease on a directory. If another holder has the lease, Take waits until it is
@@ -80,13 +78,6 @@ func (e *entry) takeoverMessage() string {
 	return "the lease of " + e.holderName() + " has expired"
 }
 
-// Remove deletes a directory tree, and any parents below root that become empty. If the ID of the
-// lease's last holder does not start with prefix, the directory belongs to another holder and
-// Remove does nothing.
-func Remove(root, dir, prefix string) error {
-	return RemoveWith(root, dir, prefix, func() error { return persist.Delete(slog.Default(), dir, persist.Requested("lease.Remove")) })
-}
-
 // LastHeldBy reports whether the id of the last holder of a directory's lease starts with prefix.
 func LastHeldBy(dir, prefix string) (bool, error) {
 	holder, err := LastHolder(dir)
@@ -105,7 +96,9 @@ func LastHolder(dir string) (Holder, error) {
 	return e.holder, nil
 }
 
-// RemoveWith is like Remove, but calls remove to delete the directory while it holds the lease.
+// RemoveWith calls remove to delete a directory tree while it holds the lease, and then deletes any parents below
+// root that are empty. If the ID of the lease's last holder does not start with prefix, the directory belongs to
+// another holder and RemoveWith does nothing.
 func RemoveWith(root, dir, prefix string, remove func() error) error {
 	e, err := newest(dir)
 	if errors.Is(err, os.ErrNotExist) {

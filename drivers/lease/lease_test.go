@@ -120,7 +120,7 @@ func TestRemove(t *testing.T) {
 		id   string
 		left bool
 	}{{"old/", true}, {"new/", false}, {"new/", false}} {
-		if err := Remove(root, dir, c.id); err != nil {
+		if err := RemoveWith(root, dir, c.id, func() error { return os.RemoveAll(dir) }); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(dir); (err == nil) != c.left {

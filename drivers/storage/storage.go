@@ -73,14 +73,3 @@ func Place(namespace, job, group string, index uint32, task string) string {
 	}
 	return filepath.Join(parts...)
 }
-
-// Remove deletes a task's directory from a storage, unless another allocation has taken it over.
-func Remove(dir, name, place, alloc string) error {
-	if _, err := Open(dir, name); err != nil {
-		return err
-	}
-	if err := lease.Remove(dir, filepath.Join(dir, place), alloc+"/"); err != nil {
-		return fmt.Errorf("removing %s from storage %s: %w", place, name, err)
-	}
-	return nil
-}

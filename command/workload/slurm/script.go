@@ -6,13 +6,15 @@ import (
 	"fmt"
 	"strings"
 	"unicode"
+
+	"github.com/berthd/berth/internal/lib/textenc"
 )
 
 const directivePrefix = "#SBATCH"
 
 // checkScript returns a script without a byte order mark, or the reason why it cannot run.
 func checkScript(script []byte) ([]byte, error) {
-	script = bytes.TrimPrefix(script, []byte("\xef\xbb\xbf"))
+	script = textenc.TrimBOM(script)
 	firstLine, _, _ := bytes.Cut(script, []byte("\n"))
 	switch {
 	case len(bytes.TrimSpace(script)) == 0:

@@ -51,10 +51,7 @@ var Maintenance = &resource.Kind[*berthv1.Maintenance]{
 
 // MaintenanceStatus returns the progress of a maintenance, which may be nil.
 func MaintenanceStatus(r *berthv1.Resource) *berthv1.MaintenanceStatus {
-	status := &berthv1.MaintenanceStatus{}
-	if details := r.GetStatus().GetDetails(); details != nil {
-		resource.DecodeStored(details, status)
-	}
+	status := resource.Details(r, &berthv1.MaintenanceStatus{})
 	if s := r.GetStatus(); s != nil && !s.GetReady() { // also after a panic of the controller
 		status.State, status.Reason = MaintenanceFailed, s.GetReason()
 	}

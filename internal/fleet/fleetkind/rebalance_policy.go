@@ -33,9 +33,7 @@ var RebalancePolicy = &resource.Kind[*berthv1.RebalancePolicy]{
 
 // RebalanceStatus returns the details of a rebalance_policy's status.
 func RebalanceStatus(r *berthv1.Resource) *berthv1.RebalanceStatus {
-	status := &berthv1.RebalanceStatus{}
-	resource.DecodeStored(r.GetStatus().GetDetails(), status)
-	return status
+	return resource.Details(r, &berthv1.RebalanceStatus{})
 }
 
 var (

@@ -3,7 +3,6 @@ package debimage
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/debs"
 	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -186,10 +186,10 @@ func (b *Builder) cached(r Request) *Layer {
 		return nil
 	}
 	l := &Layer{}
-	data, err := os.ReadFile(b.recordPath(r))
-	if err != nil || json.Unmarshal(data, l) != nil || l.Digest.Validate() != nil {
+	if jsonfile.Read(b.recordPath(r), l) != nil || l.Digest.Validate() != nil {
 		return nil
 	}
+	var err error
 	if l.Content, err = os.Open(b.layerPath(l)); err != nil {
 		return nil
 	}
@@ -215,11 +215,7 @@ func (b *Builder) keep(r Request, l *Layer) error {
 	if err != nil {
 		return err
 	}
-	record, err := json.Marshal(l)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(b.recordPath(r), record, 0o644, atomicfile.NoSync)
+	return jsonfile.Write(b.recordPath(r), l, 0o644, atomicfile.NoSync)
 }
 
 // explain adds a kind and a remedy to the error of a build.

@@ -1,6 +1,6 @@
 // Package invisible finds the causes of syntax errors that an editor does not show: unusual spaces,
 // zero-width characters and CR line ends. The readers of job specs, .env files and converted
-// files use it to explain an error after their parsers have failed.
+// files use it to explain an error after their parsers have failed. Line removes such characters.
 package invisible
 
 import (

@@ -28,6 +28,16 @@ func Decode(data []byte) ([]byte, error) {
 	return decode(data, transform.Nop, "the file is not UTF-8 text", "save it as UTF-8")
 }
 
+// TrimBOM removes a UTF-8 byte order mark and checks nothing else. It is for text that is already decoded, for a
+// stream's first field, and for content that may be partly binary, such as a script with a payload.
+func TrimBOM[T string | []byte](text T) T {
+	const bom = "\ufeff"
+	if len(text) >= len(bom) && string(text[:len(bom)]) == bom {
+		return text[len(bom):]
+	}
+	return text
+}
+
 // declaration matches the encoding in an XML declaration, a VMX file or a VMDK descriptor.
 var declaration = regexp.MustCompile(`(?i)\A(?:\s*<\?xml[^>]*\s|(?:[^<]*[\r\n])?[ \t]*\.?)encoding\s*=\s*["']?([\w.:-]+)`)
 

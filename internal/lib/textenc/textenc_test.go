@@ -57,3 +57,11 @@ func FuzzDecodeDeclared(f *testing.F) {
 		}
 	})
 }
+
+func TestTrimBOM(t *testing.T) {
+	for text, want := range map[string]string{"": "", "\ufeff": "", "\xef\xbb": "\xef\xbb", "\ufeffa\x00\xff": "a\x00\xff", "a\ufeff": "a\ufeff"} {
+		if got, raw := TrimBOM(text), TrimBOM([]byte(text)); got != want || string(raw) != want {
+			t.Errorf("TrimBOM(%q) = %q and %q, want %q", text, got, raw, want)
+		}
+	}
+}

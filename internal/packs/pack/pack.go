@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -103,7 +104,7 @@ func Load(dir fs.FS) (*Pack, error) {
 // unixText removes the CRLF line ends and the byte order mark that Windows adds, from scripts and
 // from HCL files, whose heredocs may be scripts. A shell can run neither.
 func unixText(name string, data []byte) []byte {
-	text := bytes.TrimPrefix(data, []byte("\ufeff"))
+	text := textenc.TrimBOM(data)
 	if ext := path.Ext(name); ext != ".hcl" && ext != ".sh" && !bytes.HasPrefix(text, []byte("#!")) {
 		return data
 	}

@@ -82,11 +82,7 @@ var (
 
 // CephStatus returns a copy of the details in the status of a ceph resource, which may be nil.
 func CephStatus(r *berthv1.Resource) *berthv1.CephStatus {
-	status := &berthv1.CephStatus{}
-	if details := r.GetStatus().GetDetails(); details != nil {
-		resource.DecodeStored(details, status)
-	}
-	return status
+	return resource.Details(r, &berthv1.CephStatus{})
 }
 
 // CephKeys names the generated variable, in the namespace "default", that holds a cluster's keys by entity.

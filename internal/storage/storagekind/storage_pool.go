@@ -154,11 +154,7 @@ func NormalWWID(wwid string) string {
 
 // PoolStatus returns the details of a pool's status. r may be nil.
 func PoolStatus(r *berthv1.Resource) *berthv1.StoragePoolStatus {
-	status := &berthv1.StoragePoolStatus{}
-	if details := r.GetStatus().GetDetails(); details != nil {
-		resource.DecodeStored(details, status)
-	}
-	return status
+	return resource.Details(r, &berthv1.StoragePoolStatus{})
 }
 
 // checkPorts checks the ports of values that match cephMonitor.

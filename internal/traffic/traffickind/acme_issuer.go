@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,7 +38,7 @@ var (
 )
 
 func validateIssuer(i *berthv1.ACMEIssuer) error {
-	switch block, _ := pem.Decode([]byte(strings.TrimPrefix(i.GetCa(), "\ufeff"))); {
+	switch block, _ := pem.Decode([]byte(textenc.TrimBOM(i.GetCa()))); {
 	case !directoryURL.MatchString(i.GetDirectory()): // the error must not repeat a password
 		return resource.Invalid("directory", "the directory is not an HTTPS URL without credentials or a query").
 			WithRemedy(`use a URL such as "https://acme-v02.api.letsencrypt.org/directory"`)

@@ -93,11 +93,7 @@ func loadBalancerNeeds(lb *berthv1.LoadBalancer) []resource.Need {
 
 // LoadBalancerStatus returns the details of a load balancer's status. It is empty if r is nil.
 func LoadBalancerStatus(r *berthv1.Resource) *berthv1.LoadBalancerStatus {
-	status := &berthv1.LoadBalancerStatus{}
-	if details := r.GetStatus().GetDetails(); details != nil {
-		resource.DecodeStored(details, status)
-	}
-	return status
+	return resource.Details(r, &berthv1.LoadBalancerStatus{})
 }
 
 // loadBalancerHealth lists the first URLs, the addresses that they do not show, and the notes.

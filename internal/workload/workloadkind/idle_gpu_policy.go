@@ -45,9 +45,7 @@ var IdleGPUPolicy = &resource.Kind[*berthv1.IdleGPUPolicy]{
 
 // IdleGPUStatus returns the details of an idle_gpu_policy's status.
 func IdleGPUStatus(r *berthv1.Resource) *berthv1.IdleGPUStatus {
-	status := &berthv1.IdleGPUStatus{}
-	resource.DecodeStored(r.GetStatus().GetDetails(), status)
-	return status
+	return resource.Details(r, &berthv1.IdleGPUStatus{})
 }
 
 var trustedNamespaceOrJob = resource.Pattern(`^` + tenancy.NamePattern + `(/\S{1,256})?$`)

@@ -99,9 +99,7 @@ func checkStoreImages(s *berthv1.Sidecar) error {
 
 // SidecarStatus returns the details of a sidecar's status. They are empty until its controller has run.
 func SidecarStatus(r *berthv1.Resource) *berthv1.SidecarStatus {
-	status := &berthv1.SidecarStatus{}
-	resource.DecodeStored(r.GetStatus().GetDetails(), status)
-	return status
+	return resource.Details(r, &berthv1.SidecarStatus{})
 }
 
 // checkTotal refuses a new resource if the cluster already has limit resources of its kind.

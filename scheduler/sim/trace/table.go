@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/problem"
 )
 
@@ -31,7 +32,7 @@ func NewTable(r io.Reader, columns ...string) (*Table, error) {
 		return nil, malformed(err)
 	}
 	for _, name := range header {
-		t.names = append(t.names, strings.TrimSpace(strings.TrimPrefix(name, "\ufeff")))
+		t.names = append(t.names, strings.TrimSpace(textenc.TrimBOM(name)))
 	}
 	for i, name := range t.names {
 		if name != "" && slices.Index(t.names, name) != i {

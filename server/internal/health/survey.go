@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/health/healthkind"
+	"github.com/berthd/berth/internal/lib/invisible"
 	"github.com/berthd/berth/internal/lib/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
@@ -161,14 +161,7 @@ func subject(p *berthv1.HealthProblem) string {
 }
 
 // oneLine shortens users' text, makes it valid UTF-8, and replaces what terminals and headers would interpret.
-func oneLine(text string) string {
-	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, fmt.Sprintf("%.*s", maxText, text)))
-}
+func oneLine(text string) string { return strings.TrimSpace(invisible.Line(text, maxText)) }
 
 // of returns the problems that an audience sees, with the silences that apply to it.
 func (s *survey) of(a audience) (selected []finding) {

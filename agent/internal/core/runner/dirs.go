@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/store"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -101,12 +102,8 @@ func (l Layout) writeHandle(key store.TaskKey, h *drivers.Handle) error {
 
 // readHandle returns the backup copy of a handle, or nil if it is missing or unreadable.
 func (l Layout) readHandle(key store.TaskKey) *drivers.Handle {
-	b, err := os.ReadFile(l.handlePath(key))
-	if err != nil {
-		return nil
-	}
 	h := &drivers.Handle{}
-	if json.Unmarshal(b, h) != nil || h.Driver == "" {
+	if jsonfile.Read(l.handlePath(key), h) != nil || h.Driver == "" {
 		return nil
 	}
 	return h

@@ -199,8 +199,3 @@ func (s *Store) loadNodeID(path string) error {
 	}
 	return nil
 }
-
-// WriteFile replaces a small file atomically. Code in this module calls atomicfile.Write instead.
-func WriteFile(path string, data []byte, mode os.FileMode) error {
-	return atomicfile.Write(path, data, mode, atomicfile.SyncFile)
-}

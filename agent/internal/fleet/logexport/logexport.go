@@ -6,10 +6,8 @@ package logexport
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"maps"
-	"os"
 	"path"
 	"strings"
 	"time"
@@ -18,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/runner"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/lib/otlp"
 )
 
@@ -52,15 +51,14 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	e := &exporter{Config: cfg, sender: s}
-	if data, err := os.ReadFile(cfg.File); err != nil || json.Unmarshal(data, &e.positions) != nil || e.positions == nil {
+	if jsonfile.Read(cfg.File, &e.positions) != nil || e.positions == nil {
 		e.positions = map[string]access.LogPosition{}
 	}
 	for failing := false; ; {
 		before := maps.Clone(e.positions)
 		full, err := e.round(ctx)
 		if !maps.Equal(before, e.positions) {
-			data, _ := json.Marshal(e.positions)
-			_ = atomicfile.Write(cfg.File, data, 0o600, atomicfile.SyncDir) // on a full disk, a restart repeats some lines
+			_ = jsonfile.Write(cfg.File, e.positions, 0o600, atomicfile.SyncDir) // on a full disk, a restart repeats some lines
 		}
 		wait := interval
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -97,11 +98,7 @@ func (n *Node) keep(ctx context.Context, b *blob) {
 		return
 	}
 	b.closeSpool(false)
-	data, err := json.Marshal(record{Driver: b.driver, Digest: b.digest, Size: b.size, Sums: b.sums, Added: b.added})
-	if err == nil {
-		err = atomicfile.Write(n.recordPath(b), data, 0o600, atomicfile.NoSync)
-	}
-	if err != nil {
+	if err := jsonfile.Write(n.recordPath(b), record{Driver: b.driver, Digest: b.digest, Size: b.size, Sums: b.sums, Added: b.added}, 0o600, atomicfile.NoSync); err != nil {
 		n.cfg.Log.Warn("cannot record a shared image; it is shared until the agent restarts", "digest", b.digest, "error", err)
 	}
 	n.notify()

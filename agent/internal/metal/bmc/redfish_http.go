@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/problem"
 )
 
@@ -166,7 +167,7 @@ func (p *redfishConn) roundTrip(ctx context.Context, method, path, etag string, 
 			r.body, err = readBody(z)
 		}
 	}
-	_ = json.Unmarshal(bytes.TrimPrefix(r.body, []byte("\ufeff")), &r.document)
+	_ = json.Unmarshal(textenc.TrimBOM(r.body), &r.document)
 	return r, err
 }
 

@@ -4,12 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"strings"
-	"unicode"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/invisible"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -87,11 +86,4 @@ func formatFailure(err error) *berthv1.Problem {
 }
 
 // printable makes text from a BMC or a machine safe to store and to print on a terminal.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, fmt.Sprintf("%.*s", maxText, strings.ToValidUTF8(text, "?")))
-}
+func printable(text string) string { return invisible.Line(strings.ToValidUTF8(text, "?"), maxText) }

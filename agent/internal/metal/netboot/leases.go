@@ -1,17 +1,16 @@
 package netboot
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -33,12 +32,9 @@ type leases struct {
 
 func loadLeases(path string) (*leases, error) {
 	l := &leases{path: path}
-	data, err := os.ReadFile(path)
+	err := jsonfile.Read(path, &l.all)
 	if errors.Is(err, fs.ErrNotExist) {
 		return l, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &l.all)
 	}
 	if err != nil {
 		return nil, problem.New(problem.Internal, path, "cannot read the DHCP leases: %w", err).
@@ -89,11 +85,7 @@ func (l *leases) store(mac string, address netip.Addr) error {
 	all := slices.DeleteFunc(slices.Clone(l.all), func(held lease) bool { return held.Address == address })
 	all = append(all, lease{mac, address, time.Now()})
 	if l.path != "" {
-		data, err := json.Marshal(all)
-		if err == nil {
-			err = atomicfile.Write(l.path, data, 0o600, atomicfile.SyncFile)
-		}
-		if err != nil {
+		if err := jsonfile.Write(l.path, all, 0o600, atomicfile.SyncFile); err != nil {
 			return fmt.Errorf("storing the DHCP leases: %w", err)
 		}
 	}

@@ -3,7 +3,6 @@ package ceph
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage/hostdisk"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
@@ -43,11 +43,7 @@ func (o *osd) name() string {
 }
 
 func (o *osd) save(dir string) error {
-	data, err := json.Marshal(o)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(dir, recordFile), data, 0o600, atomicfile.SyncDir)
+	return jsonfile.Write(filepath.Join(dir, recordFile), o, 0o600, atomicfile.SyncDir)
 }
 
 // osds returns the records that can be read, and an error if there are others.
@@ -61,11 +57,7 @@ func (h *Host) osds() (all []*osd, failed error) {
 			continue
 		}
 		o, path := &osd{}, h.path("osd", e.Name(), recordFile)
-		data, err := os.ReadFile(path)
-		if err == nil {
-			err = json.Unmarshal(data, o)
-		}
-		if err != nil {
+		if err := jsonfile.Read(path, o); err != nil {
 			failed = fmt.Errorf("reading %s: %w", path, err)
 		} else {
 			all = append(all, o)

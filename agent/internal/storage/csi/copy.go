@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/storage/csidir"
 )
 
@@ -54,8 +55,7 @@ func (b *Backend) copyHandle(ctx context.Context, p *plugin, name string, img st
 	if handle, err = b.create(ctx, p, name, img.Bytes, fromSnapshot(s)); err != nil {
 		return nil, err
 	}
-	data, _ := json.Marshal(handle) // only strings
-	return handle, atomicfile.Write(path, data, 0o600, atomicfile.NoSync)
+	return handle, jsonfile.Write(path, handle, 0o600, atomicfile.NoSync)
 }
 
 // deleteLeftoverCopies deletes the copies of a snapshot whose node has lost its records in a reboot.

@@ -1,7 +1,6 @@
 package disks
 
 import (
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/storage/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -97,9 +97,5 @@ func (m *Manager) writeIdentities(r *record) error {
 // writeJSON atomically writes a file in a directory that tasks can write to, without following
 // their symbolic links.
 func writeJSON(dir, name string, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(dir, name), append(b, '\n'), 0o600, atomicfile.SyncDir)
+	return jsonfile.Write(filepath.Join(dir, name), v, 0o600, atomicfile.SyncDir)
 }

@@ -3,7 +3,6 @@ package disks
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +15,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
@@ -34,11 +34,9 @@ type sharedOwner struct {
 }
 
 func readSharedOwner(dir string) (o sharedOwner, err error) {
-	b, err := os.ReadFile(filepath.Join(dir, ownerFile))
+	err = jsonfile.Read(filepath.Join(dir, ownerFile), &o)
 	if errors.Is(err, fs.ErrNotExist) {
 		return o, nil
-	} else if err == nil {
-		err = json.Unmarshal(b, &o)
 	}
 	if err != nil {
 		err = fmt.Errorf("reading %s: %w", filepath.Join(dir, ownerFile), err)

@@ -1,13 +1,13 @@
 package volume
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 )
 
 // owner tells the namespace of a named volume from others of the same name. It is stored next to the
@@ -25,8 +25,7 @@ func ownerFile(volume string) string {
 
 // readOwner returns the owner of a volume's directory. A damaged record matches no namespace.
 func readOwner(volume string) (o owner) {
-	b, err := os.ReadFile(ownerFile(volume))
-	if !errors.Is(err, fs.ErrNotExist) && (err != nil || json.Unmarshal(b, &o) != nil) {
+	if err := jsonfile.Read(ownerFile(volume), &o); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return owner{"unreadable", "unreadable"}
 	}
 	return o
@@ -39,11 +38,7 @@ func (o owner) write(volume string) error {
 		}
 		return nil
 	}
-	b, err := json.Marshal(o)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(ownerFile(volume), b, 0o600, atomicfile.SyncDir)
+	return jsonfile.Write(ownerFile(volume), o, 0o600, atomicfile.SyncDir)
 }
 
 // admits reports whether a job with this Job.namespace_id may mount the volume.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 )
 
 // unsavedLifetime is the lifetime in seconds of an address that the next agent would not know about.
@@ -131,9 +132,8 @@ func (a *Announcer) replace(key controller.Key, r record) error {
 
 // save writes a record to disk. A failure, such as a full disk, must not prevent a failover.
 func (a *Announcer) save(key controller.Key, r record) {
-	data, _ := json.Marshal(r)
 	// A reboot removes the address, so the record only has to survive a crash of the agent.
-	err := errors.Join(os.MkdirAll(a.cfg.Dir, 0o700), atomicfile.Write(a.path(key), data, 0o600, atomicfile.NoSync))
+	err := errors.Join(os.MkdirAll(a.cfg.Dir, 0o700), jsonfile.Write(a.path(key), r, 0o600, atomicfile.NoSync))
 	if err == nil {
 		delete(a.unsaved, key)
 	} else if !a.unsaved[key] {

@@ -1,7 +1,6 @@
 package balancer
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -150,16 +150,12 @@ func (r *replica) addCertificates(in *haproxy.Input) error {
 // load returns the saved input, or nil.
 func (r *replica) load() *haproxy.Input {
 	in := &haproxy.Input{}
-	if b, err := os.ReadFile(r.path(inputFile)); err != nil || json.Unmarshal(b, in) != nil {
+	if jsonfile.Read(r.path(inputFile), in) != nil {
 		return nil
 	}
 	return in
 }
 
 func (r *replica) save(in *haproxy.Input) error {
-	b, err := json.Marshal(in)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(r.path(inputFile), b, 0o600, atomicfile.NoSync)
+	return jsonfile.Write(r.path(inputFile), in, 0o600, atomicfile.NoSync)
 }

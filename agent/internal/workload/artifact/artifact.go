@@ -12,7 +12,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -23,6 +22,7 @@ import (
 
 	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -136,8 +136,7 @@ func newDownload(r Request) (*download, error) {
 // upToDate reports whether the same definition was downloaded and its files still exist.
 func (j *download) upToDate() bool {
 	var placed []string
-	b, err := os.ReadFile(j.marker)
-	if err != nil || json.Unmarshal(b, &placed) != nil {
+	if jsonfile.Read(j.marker, &placed) != nil {
 		return false
 	}
 	root, err := os.OpenRoot(j.TaskDir)
@@ -155,11 +154,7 @@ func (j *download) upToDate() bool {
 
 // recordDone records the files of a completed download.
 func (j *download) recordDone(placed []string) error {
-	b, err := json.Marshal(placed)
-	if err == nil {
-		err = atomicfile.Write(j.marker, b, 0o600, atomicfile.NoSync)
-	}
-	if err != nil {
+	if err := jsonfile.Write(j.marker, placed, 0o600, atomicfile.NoSync); err != nil {
 		return fmt.Errorf("recording the downloaded artifact: %w", err)
 	}
 	return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/taskfile"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 )
 
 const (
@@ -73,9 +74,7 @@ func (r *renderer) changedFiles(t *hook.Task) []file {
 	}
 	if r.applied == nil { // the agent was restarted
 		r.env, r.applied = out.env, map[string]string{}
-		if b, err := os.ReadFile(appliedPath(t)); err == nil {
-			_ = json.Unmarshal(b, &r.applied) // at worst the task is notified again
-		}
+		_ = jsonfile.Read(appliedPath(t), &r.applied) // at worst the task is notified again
 	}
 	changed := slices.DeleteFunc(out.files, func(f file) bool { return r.applied[f.spec.GetDestination()] == f.hash })
 	if len(changed) == 0 {

@@ -82,12 +82,6 @@ func (c *Consensus) peer(id string) (Peer, error) {
 		WithRemedy("run berth operator raft to list the servers")
 }
 
-// AddPeer adds a server that is not in gossip as a nonvoter. The server is promoted once it
-// appears in gossip and has caught up. Leader only.
-func (c *Consensus) AddPeer(ctx context.Context, id, address string) error {
-	return c.apply(ctx, change{kind: addServer, server: raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}})
-}
-
 // RemovePeer removes a permanently failed server without waiting for the grace period. A live
 // server would be added again, so it must leave instead. Leader only.
 func (c *Consensus) RemovePeer(ctx context.Context, id string) error {

@@ -23,7 +23,7 @@ func TestImages(t *testing.T) {
 		}
 	}
 	digests := func(name string) (all []string) {
-		for i := range w.store.View().ImagesNamed(name) {
+		for i := range w.store.View().ImageVersions("", name) {
 			all = append(all, i.GetDigest())
 		}
 		return all

@@ -124,9 +124,6 @@ func (r *AllocRow) Job() string { return r.cohort.job.name }
 // Group returns the group's name.
 func (r *AllocRow) Group() string { return r.cohort.group }
 
-// EvalID returns the evaluation that placed the allocation.
-func (r *AllocRow) EvalID() string { return r.cohort.evalID }
-
 // Index returns the instance's index in its group.
 func (r *AllocRow) Index() uint32 { return r.fixed.index }
 

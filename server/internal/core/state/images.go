@@ -44,10 +44,7 @@ func (t *tables) ImagesIn(namespace string) iter.Seq[*berthv1.Image] {
 	})
 }
 
-// ImagesNamed iterates over the shared images with a name, newest first.
-func (t *tables) ImagesNamed(name string) iter.Seq[*berthv1.Image] { return t.ImageVersions("", name) }
-
-// ImageVersions is like ImagesNamed in a namespace, which is empty for shared images.
+// ImageVersions iterates over the images with a name, newest first. namespace is empty for shared images.
 func (t *tables) ImageVersions(namespace, name string) iter.Seq[*berthv1.Image] {
 	return from(imagesByName.in(t), &berthv1.Image{Namespace: namespace, Name: name, ModifyRevision: newestRevision}, func(i *berthv1.Image) bool {
 		return i.GetNamespace() == namespace && i.GetName() == name

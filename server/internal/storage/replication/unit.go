@@ -6,14 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/invisible"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
@@ -141,14 +140,7 @@ func (u *unit) reason(outcome error) string {
 }
 
 // oneLine makes text, which may come from the peer, fit for a status.
-func oneLine(text string) string {
-	return strings.Map(func(c rune) rune {
-		if !unicode.IsPrint(c) {
-			return ' '
-		}
-		return c
-	}, fmt.Sprintf("%.600s", text))
-}
+func oneLine(text string) string { return invisible.Line(text, 600) }
 
 func (u *unit) change(ctx context.Context, c *berthv1.ResourceChanged) error {
 	c.Ref = u.r.Ref()

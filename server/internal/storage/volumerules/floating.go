@@ -11,9 +11,6 @@ import (
 // knowing what that job needs. The volume floats until an allocation opens it: a placement on another
 // node moves it there.
 
-// FloatingLevel is the feature level that introduced VolumeState.floating.
-const FloatingLevel = 4
-
 // floats reports whether the placement may take a volume that is bound to its node to another one.
 func (b *Binding) floats(c *Claimant) bool {
 	v := b.Volume

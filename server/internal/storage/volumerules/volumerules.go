@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	// Level is the feature level that introduced storage pools.
-	Level = 3
 	// RenameLevel is the feature level from which a volume's name can change.
 	RenameLevel = 4
 	// MaxClaims limits the allocations that use one volume, because its record lists them.

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/crypto/acme"
 
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/internal/security/pki/certs"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/traffic/dns01"
@@ -39,7 +40,7 @@ func newTransport(issuer *berthv1.ACMEIssuer) (*issuerTransport, error) {
 		return nil, errors.New("the issuer has no valid directory")
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if ca := strings.TrimPrefix(issuer.GetCa(), "\ufeff"); ca != "" {
+	if ca := textenc.TrimBOM(issuer.GetCa()); ca != "" {
 		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(ca)) {
 			return nil, errors.New("the issuer's ca has no valid certificate")
 		}

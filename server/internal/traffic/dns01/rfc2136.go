@@ -12,6 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 )
 
@@ -27,7 +28,7 @@ type tsigKey struct{ name, algorithm, secret string }
 
 // parseKey reads the items of a variable. Its errors repeat none of them.
 func parseKey(items map[string]string) (tsigKey, error) {
-	item := func(name string) string { return strings.Trim(items[name], "\ufeff \t\r\n\";") }
+	item := func(name string) string { return strings.Trim(textenc.TrimBOM(items[name]), " \t\r\n\";") }
 	hash := strings.NewReplacer("hmac", "", "-", "", ".", "").Replace(strings.ToLower(item("algorithm")))
 	k := tsigKey{dns.CanonicalName(item("name")), "hmac-" + cmp.Or(hash, "sha256") + ".", strings.Join(strings.Fields(item("secret")), "")}
 	if _, ok := dns.IsDomainName(k.name); !ok || k.name == "." {

@@ -8,13 +8,12 @@ import (
 	"io"
 	"net"
 	"os"
-	"strings"
 	"syscall"
 	"time"
-	"unicode"
 
 	"google.golang.org/protobuf/encoding/protodelim"
 
+	"github.com/berthd/berth/internal/lib/invisible"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -81,14 +80,7 @@ func cause(err error) string {
 }
 
 // printable limits text from a peer to one short line.
-func printable(text string) string {
-	return strings.Map(func(c rune) rune {
-		if !unicode.IsPrint(c) {
-			return ' '
-		}
-		return c
-	}, fmt.Sprintf("%.200s", text))
-}
+func printable(text string) string { return invisible.Line(text, 200) }
 
 // progressConn fails a read or write that makes no progress, so that a slow link can carry a large message.
 type progressConn struct {

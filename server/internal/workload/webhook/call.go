@@ -9,11 +9,11 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"unicode"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/invisible"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/outbound"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -119,11 +119,4 @@ func decode(data []byte) (*berthv1.AdmissionResponse, error) {
 }
 
 // printable shortens a webhook's text and replaces its control characters, because terminals show it.
-func printable(text string) string {
-	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return ' '
-		}
-		return r
-	}, fmt.Sprintf("%.*s", maxText, text)))
-}
+func printable(text string) string { return strings.TrimSpace(invisible.Line(text, maxText)) }
