@@ -3,6 +3,7 @@
 package devicetest
 
 import (
+	"sync/atomic"
 	"cmp"
 	"context"
 	"fmt"
@@ -29,8 +30,8 @@ type Host struct {
 
 	t        *testing.T
 	defaults map[string]string // driver by address
-	// blocked and released belong to BlockUnbind.
-	blocked, released chan struct{}
+	// block is the wait of the next unbinding, which runs on a goroutine of its own.
+	block atomic.Pointer[func()]
 }
 
 // NewHost returns a host without PCI functions.
@@ -95,10 +96,8 @@ func (h *Host) store(path, value string) error {
 	switch filepath.Base(path) {
 	case "unbind":
 		err := os.Remove(h.Path(value, "driver"))
-		if blocked := h.blocked; blocked != nil {
-			h.blocked = nil
-			close(blocked)
-			<-h.released
+		if wait := h.block.Swap(nil); wait != nil {
+			(*wait)()
 		}
 		return err
 	case "drivers_probe":
@@ -110,8 +109,12 @@ func (h *Host) store(path, value string) error {
 // BlockUnbind makes the next unbinding wait in the driver. As in the kernel, the function has no driver link
 // meanwhile. blocked is closed when the wait begins, and release ends it.
 func (h *Host) BlockUnbind() (blocked <-chan struct{}, release func()) {
-	h.blocked, h.released = make(chan struct{}), make(chan struct{})
-	return h.blocked, func() { close(h.released) }
+	begun, released := make(chan struct{}), make(chan struct{})
+	h.block.Store(new(func() {
+		close(begun)
+		<-released
+	}))
+	return begun, func() { close(released) }
 }
 
 // Manager returns a new manager that has completed its first discovery, as after an agent start.
