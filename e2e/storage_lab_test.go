@@ -87,6 +87,16 @@ func TestStorageOperations(t *testing.T) {
 	runLabScript(t, "testdata/storage/operations.sh")
 }
 
+// TestStorageKeys moves a Ceph cluster from keys of type aes to aes256k.
+func TestStorageKeys(t *testing.T) {
+	suite.Full(t)
+	needHostCeph(t)
+	if exec.Command("monmaptool", "--create", "--auth-allowed-ciphers=aes,aes256k", filepath.Join(t.TempDir(), "monmap")).Run() != nil {
+		t.Skip("needs Ceph 19.2.6, 20.2.4 or later")
+	}
+	runLabScript(t, "testdata/storage/keys.sh")
+}
+
 // TestStorageSecondSite replicates a VM and a volume between two clusters, through a rehearsal, a switchover with
 // crashes, the way back, a failover and a diverged copy.
 func TestStorageSecondSite(t *testing.T) {

@@ -30,8 +30,8 @@ func supportsAES256K(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// keyTypeOf returns the type of the keys that the cluster was created with.
-func keyTypeOf(m *berthv1.CephMember) cephx.KeyType { return cephx.TypeOf(m.GetKeys()["mon."]) }
+// keyTypeOf returns the type of the keys that the cluster's daemons have, or are getting.
+func keyTypeOf(m *berthv1.CephMember) cephx.KeyType { return cephx.TypeOf(m.GetKeys()[monitorUser]) }
 
 // checkKeyType returns an error if the installed Ceph cannot use the cluster's keys.
 func checkKeyType(ctx context.Context, m *berthv1.CephMember) error {

@@ -22,9 +22,10 @@ import (
 )
 
 const (
-	confFile   = "ceph.conf"
-	modulesDir = "modules"
-	adminUser  = "client.admin"
+	confFile    = "ceph.conf"
+	modulesDir  = "modules"
+	adminUser   = "client.admin"
+	monitorUser = "mon."
 )
 
 // Programs lists what a host needs.
@@ -35,7 +36,7 @@ var modules = []string{"balancer", "crash", "devicehealth", "orchestrator", "pg_
 
 // capabilities has the lines of each entity in a keyring.
 var capabilities = map[string]string{
-	"mon.":                           "caps mon = \"allow *\"\n",
+	monitorUser:                      "caps mon = \"allow *\"\n",
 	adminUser:                        "caps mon = \"allow *\"\ncaps osd = \"allow *\"\ncaps mgr = \"allow *\"\ncaps mds = \"allow *\"\n",
 	"client." + storagekind.CephUser: "caps mon = \"profile rbd\"\ncaps osd = \"profile rbd pool=" + storagekind.CephPool + "\"\n",
 }

@@ -64,9 +64,9 @@ var explanations = map[string]string{
 	"MDS_SLOW_METADATA_IO":     "the metadata server is waiting for the disks",
 	"MDS_CLIENT_LATE_RELEASE":  "a node does not release files of a shared volume, so other nodes wait",
 
-	"AUTH_INSECURE_SERVICE_KEY_TYPE":          "daemons have keys of the old type aes (CVE-2025-30156), which Berth does not rotate; allow only trusted hosts on the storage network",
-	"AUTH_INSECURE_SERVICE_TICKETS":           "tickets use the old cipher aes, so a client can forge them (CVE-2025-30156); once all daemons are upgraded, see Ceph's setting auth_service_cipher",
-	"AUTH_INSECURE_ROTATING_SERVICE_KEY_TYPE": "the keys for tickets are of the old type aes; they expire a few hours after auth_service_cipher is set to aes256k",
+	"AUTH_INSECURE_SERVICE_KEY_TYPE":          "daemons have keys of the old type aes (CVE-2025-30156); Berth replaces them once every host's Ceph supports aes256k",
+	"AUTH_INSECURE_SERVICE_TICKETS":           "tickets use the old cipher aes, so a client can forge them (CVE-2025-30156); Berth changes that once all daemons have new keys",
+	"AUTH_INSECURE_ROTATING_SERVICE_KEY_TYPE": "the keys for tickets are of the old type aes; they expire a few hours after the tickets have changed to aes256k",
 }
 
 // clientKeyChecks are raised as long as clients may have keys of type aes, which Berth's key for volumes is.

@@ -46,6 +46,8 @@ func (h *Host) Serve(ctx context.Context, order *berthv1.CephOrder) (*berthv1.Ce
 		result.Stop, err = h.client().checkStop(ctx, order.GetCheckStopOf(), "osd", "mon", "mds")
 	case slices.Contains(storagekind.CephDaemons, order.GetRestart()):
 		err = h.restart(ctx, m, order.GetRestart())
+	case order.GetRotateKey() != "":
+		result.Key, err = h.rotateShared(ctx, m, order.GetRotateKey())
 	case setsGateway:
 		err = holding(ctx, h.building, func() error { return h.setGateway(ctx, m, order.GetGateway()) })
 	case order.GetBucket() != nil:
@@ -102,6 +104,7 @@ func (h *Host) wipe(ctx context.Context, order *berthv1.WipeOrder) error {
 // configure stores new settings, and has the controller act on them.
 func (h *Host) configure(ctx context.Context, next *berthv1.CephMember) error {
 	stored, err := h.member()
+	keepRotatedKeys(stored, next)
 	switch err = cmp.Or(err, h.checkHost()); {
 	case err != nil:
 		return err
@@ -136,8 +139,9 @@ func (h *Host) report(ctx context.Context, m *berthv1.CephMember) (*berthv1.Ceph
 	}
 	osds, err := h.osds()
 	out := &berthv1.CephHostStatus{Monitor: exists(h.path("mon")), Problem: h.problem("monitor", "manager", "ceph-mon", "ceph-mgr")}
-	out.Version, out.Release = h.version(ctx)
-	out.Outdated, out.Gateway = h.outdatedTypes(), h.gatewayState(ctx)
+	installed := h.version(ctx)
+	out.Version, out.Release, out.SupportsAes256K = installed.version, installed.release, installed.supportsAES256K
+	out.Outdated, out.Gateway = h.outdatedTypes(m), h.gatewayState(ctx)
 	if m.GetMetadataServer() {
 		out.MetadataServerProblem = h.problem("metadata server", "ceph-mds")
 	}

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -22,10 +21,13 @@ var (
 )
 
 // installation is the version of the programs, whose files had the sizes and times in stamp.
-type installation struct{ stamp, version, release string }
+type installation struct {
+	stamp, version, release string
+	supportsAES256K         bool
+}
 
-// version returns the version and release of the installed daemons. They are empty while the daemons' differ.
-func (h *Host) version(ctx context.Context) (version, release string) {
+// version describes the installed daemons. The result is empty while their versions differ.
+func (h *Host) version(ctx context.Context) installation {
 	next := &installation{}
 	for _, program := range versioned {
 		path, _ := exec.LookPath(program)
@@ -34,18 +36,21 @@ func (h *Host) version(ctx context.Context) (version, release string) {
 		}
 	}
 	if known := h.installed.Load(); known != nil && known.stamp == next.stamp {
-		return known.version, known.release
+		return *known
 	}
 	for _, program := range versioned {
 		out, _ := run(ctx, program, "--version") // a failure prints no version
 		found := versionLine.FindStringSubmatch(string(out))
 		if found == nil || next.version != "" && next.version != found[1] {
-			return "", ""
+			return installation{}
 		}
 		next.version, next.release = found[1], found[2]
 	}
-	h.installed.Store(next)
-	return next.version, next.release
+	var err error
+	if next.supportsAES256K, err = supportsAES256K(ctx); err == nil { // otherwise the next report asks again
+		h.installed.Store(next)
+	}
+	return *next
 }
 
 // isOutdated reports whether a daemon's program was replaced after it started. Unlike the version, that
@@ -56,9 +61,14 @@ func isOutdated(p storage.Daemon) bool {
 	return strings.HasSuffix(program, " (deleted)") && p.Running()
 }
 
-func (h *Host) outdatedTypes() (kinds []string) {
+// outdated returns the running daemons of a type that need a restart, for a new program or a new key.
+func (h *Host) outdated(m *berthv1.CephMember, kind string) ([]storage.Daemon, error) {
+	return h.processes(m, kind, func(d hostDaemon) bool { return isOutdated(d.Daemon) || hasOldKey(m, d.keyring) && d.Running() })
+}
+
+func (h *Host) outdatedTypes(m *berthv1.CephMember) (kinds []string) {
 	for _, kind := range storagekind.CephDaemons {
-		if all, _ := h.processes(kind); slices.ContainsFunc(all, isOutdated) { // the report has the error
+		if all, _ := h.outdated(m, kind); len(all) > 0 { // the report has the error
 			kinds = append(kinds, kind)
 		}
 	}
@@ -67,8 +77,8 @@ func (h *Host) outdatedTypes() (kinds []string) {
 
 // restart stops the outdated daemons of a type if Ceph can spare them. The supervisor starts them again.
 func (h *Host) restart(ctx context.Context, m *berthv1.CephMember, kind string) error {
-	all, err := h.processes(kind)
-	if all = slices.DeleteFunc(all, func(p storage.Daemon) bool { return !isOutdated(p) }); err != nil || len(all) == 0 {
+	all, err := h.outdated(m, kind)
+	if err != nil || len(all) == 0 {
 		return err
 	}
 	own, err := h.report(ctx, m)

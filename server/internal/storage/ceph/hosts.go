@@ -93,8 +93,7 @@ func chooseMonitors(status *berthv1.CephStatus, usable func(*host) bool) {
 		}
 	}
 	if !status.GetCreated() {
-		// A host that does not respond may belong to a cluster that should be adopted instead.
-		if len(status.GetMonitors()) == 0 && len(candidates) > 0 && len(candidates) == len(status.GetHosts()) {
+		if len(status.GetMonitors()) == 0 && len(candidates) > 0 {
 			candidates[0].Monitor = true
 			status.Monitors = map[string]string{candidates[0].GetName(): candidates[0].GetAddress()}
 		}
@@ -197,4 +196,11 @@ func adminOrder(status *berthv1.CephStatus, spec *berthv1.Ceph) *berthv1.CephAdm
 // isJoining reports whether a host's monitor is not yet in Ceph's map.
 func isJoining(status *berthv1.CephStatus, h *host) bool {
 	return h.GetMonitor() && !h.GetRemoving() && status.GetMonitors()[h.GetName()] == ""
+}
+
+// mayFound reports whether a new cluster may start. A host that refuses its settings may belong to a cluster that
+// should be adopted instead. So may a silent one, which then refuses later and loses nothing, so only a silent
+// majority is awaited.
+func mayFound(hosts, accepted, silent int) bool {
+	return accepted > 0 && accepted+silent == hosts && silent <= accepted
 }

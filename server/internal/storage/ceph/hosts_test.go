@@ -56,7 +56,7 @@ func TestChooseMonitors(t *testing.T) {
 		want           string
 	}{
 		{"one founder", &berthv1.CephStatus{}, "abc", "", "a"},
-		{"no founder while a host is silent", &berthv1.CephStatus{}, "abc", "c", ""},
+		{"the founder is not a silent host", &berthv1.CephStatus{}, "abc", "a", "b"},
 		{"never two", running("a:1"), "ab", "", "a"},
 		{"never two, with a silent host", running("a:1"), "abc", "c", "a"},
 		{"three of many", running("c:1"), "abcde", "a", "bcd"},
@@ -157,5 +157,24 @@ func TestAddressOf(t *testing.T) {
 	}
 	if want := []string{"192.0.2.1", "10.0.9.1", ""}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestMayFound(t *testing.T) {
+	for _, c := range []struct {
+		name                    string
+		hosts, accepted, silent int
+		want                    bool
+	}{
+		{"all accept", 3, 3, 0, true},
+		{"one is silent", 3, 2, 1, true},
+		{"one of two is silent", 2, 1, 1, true},
+		{"most are silent", 3, 1, 2, false},
+		{"one refuses", 3, 2, 0, false},
+		{"no hosts", 0, 0, 0, false},
+	} {
+		if got := mayFound(c.hosts, c.accepted, c.silent); got != c.want {
+			t.Errorf("%s: got %t", c.name, got)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package ceph
 
 import (
 	"context"
+	"errors"
 	"maps"
 
 	"github.com/berthd/berth/internal/engine/cephx"
@@ -22,20 +23,46 @@ func loadKeys(view *state.View, ring *keyring.Keyring, fsid string) (map[string]
 	return maps.Clone(v.GetItems()), err
 }
 
-// newKeys returns the keys of a new cluster, or nil until every host has reported which types it supports.
-// The key for volumes is always of type aes, because every node's kernel and librbd must be able to use it.
-func newKeys(hosts []*host, reports map[string]*host) map[string]string {
+// newKeys returns the keys of a new cluster, which suit the hosts that have responded. A host with an older Ceph
+// that responds later must upgrade it to join. The key for volumes is always of type aes, because every node's kernel
+// and librbd must be able to use it.
+func newKeys(reports map[string]*host) map[string]string {
 	keyType := cephx.AES256K
-	for _, h := range hosts {
-		report := reports[h.GetName()]
-		if report == nil {
-			return nil
-		}
+	for _, report := range reports {
 		if !report.GetSupportsAes256K() {
 			keyType = cephx.AES
 		}
 	}
 	return map[string]string{"mon.": cephx.NewKey(keyType), "client.admin": cephx.NewKey(keyType), "client." + storagekind.CephUser: cephx.NewKey(cephx.AES)}
+}
+
+// nextRotation returns the entity whose key the leader replaces next, or "". The hosts replace their daemons' keys
+// between the two. Nothing begins until every host has reported that it supports the new type.
+func nextRotation(keys map[string]string, hosts []*host, reports map[string]*host) string {
+	for _, h := range hosts {
+		if !reports[h.GetName()].GetSupportsAes256K() {
+			return ""
+		}
+	}
+	for _, entity := range []string{"mon.", "client.admin"} {
+		if cephx.TypeOf(keys[entity]) == cephx.AES {
+			return entity
+		}
+	}
+	return ""
+}
+
+// rotate has a host replace an entity's key, and stores the result. The hosts get it with their next settings.
+func (p *pass) rotate(ctx context.Context, entity string) error {
+	result, err := p.order(ctx, p.status.GetHosts()[0], cephTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_RotateKey{RotateKey: entity}})
+	if err != nil {
+		return err
+	}
+	if cephx.TypeOf(result.GetKey()) != cephx.AES256K {
+		return errors.New("the host returned no key of type aes256k")
+	}
+	p.currentKeys[entity] = result.GetKey()
+	return p.storeKeys(ctx, p.view, p.status.GetFsid(), p.currentKeys)
 }
 
 func (s *Service) storeKeys(ctx context.Context, view *state.View, fsid string, keys map[string]string) error {

@@ -30,7 +30,7 @@ func TestUpgradeOrder(t *testing.T) {
 	s.Filesystem = &berthv1.CephFilesystem{Active: "a"}
 	var steps []string
 	for range 20 {
-		switch step := planUpgrade(s, report, available); {
+		switch step := planUpgrade(s, report, "", available); {
 		case step.host != nil:
 			steps, step.host.Outdated = append(steps, step.daemon+"."+step.host.GetName()), slices.DeleteFunc(step.host.Outdated, func(d string) bool { return d == step.daemon })
 		case step.release != "":
@@ -66,7 +66,7 @@ func TestUpgradeWaits(t *testing.T) {
 	} {
 		s, r := upgraded("a:1", "b:1", "c:1")
 		change(s, s.GetHosts()[2], r)
-		if step := planUpgrade(s, r, (*host).GetProblem); step.host != nil || step.release != "" || !strings.Contains(step.text, want) {
+		if step := planUpgrade(s, r, "", (*host).GetProblem); step.host != nil || step.release != "" || !strings.Contains(step.text, want) {
 			t.Errorf("got %+v, want %q", step, want)
 		}
 	}

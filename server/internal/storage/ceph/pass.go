@@ -48,6 +48,10 @@ type pass struct {
 	status *berthv1.CephStatus
 	// responded has the reports of the hosts that have accepted their settings.
 	responded map[string]*host
+	// silent counts the hosts that are down or have not answered in time.
+	silent int
+	// currentKeys are the keys that the hosts were sent.
+	currentKeys map[string]string
 	// administered is the order to which Ceph has responded with report.
 	administered *berthv1.CephAdminOrder
 	report       *berthv1.CephReport
@@ -111,17 +115,18 @@ func (p *pass) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	p.currentKeys = keys
 	p.configure(ctx, keys)
 	if !s.GetCreated() {
 		p.found(ctx)
 	} else if s.GetCopies() > 0 || !p.formatting() {
 		p.administer(ctx)
 	}
+	if !s.GetCreated() && !mayFound(len(s.GetHosts()), len(p.responded), p.silent) {
+		return nil
+	}
 	if keys == nil {
-		if keys = newKeys(s.GetHosts(), p.responded); keys == nil {
-			return nil
-		}
-		if err := p.storeKeys(ctx, p.view, s.GetFsid(), keys); err != nil {
+		if err := p.storeKeys(ctx, p.view, s.GetFsid(), newKeys(p.responded)); err != nil {
 			return err
 		}
 	}
@@ -234,6 +239,9 @@ func (p *pass) configure(ctx context.Context, keys map[string]string) {
 			defer mu.Unlock()
 			if err != nil {
 				h.Problem = clip(err.Error())
+				if p.view.Node(h.GetNodeId()).GetStatus() != berthv1.Node_ready || problem.Is(err, problem.Timeout) || problem.Is(err, problem.Unavailable) {
+					p.silent++
+				}
 			} else {
 				p.responded[h.GetName()] = result.GetHost()
 				mergeHost(h, result.GetHost())

@@ -20,7 +20,7 @@ const (
 
 var daemonTitles = map[string]string{"mon": "monitor", "mgr": "manager", "osd": "OSDs", "mds": "metadata server", "rgw": "S3 gateway"}
 
-// upgradeStep is the next step of an upgrade. Without a host or a release, it only waits.
+// upgradeStep is the next step of an upgrade. With only a text, it waits.
 type upgradeStep struct {
 	text string
 	// host restarts its daemons of a type.
@@ -28,17 +28,19 @@ type upgradeStep struct {
 	daemon string
 	// release completes the upgrade.
 	release string
+	// rotate is the entity that gets a key of the new type.
+	rotate string
 }
 
 func waitUntil(format string, args ...any) upgradeStep {
 	return upgradeStep{text: "waiting until " + fmt.Sprintf(format, args...)}
 }
 
-// planUpgrade returns the next step, which is empty if there is no upgrade. unavailable returns why a host
-// cannot take part now, or "".
-func planUpgrade(status *berthv1.CephStatus, report *berthv1.CephReport, unavailable func(*host) string) upgradeStep {
+// planUpgrade returns the next step, which is empty if there is no upgrade. rotate is the result of nextRotation.
+// unavailable returns why a host cannot take part now, or "".
+func planUpgrade(status *berthv1.CephStatus, report *berthv1.CephReport, rotate string, unavailable func(*host) string) upgradeStep {
 	hosts, required := status.GetHosts(), report.GetRequiredRelease()
-	if required == "" || !slices.ContainsFunc(hosts, func(h *host) bool {
+	if required == "" || rotate == "" && !slices.ContainsFunc(hosts, func(h *host) bool {
 		return len(h.GetOutdated()) > 0 || h.GetRelease() != "" && h.GetRelease() != required
 	}) {
 		return upgradeStep{}
@@ -73,6 +75,9 @@ func planUpgrade(status *berthv1.CephStatus, report *berthv1.CephReport, unavail
 				return upgradeStep{text: fmt.Sprintf("restarting the %s on %s", daemonTitles[daemon], h.GetName()), host: h, daemon: daemon}
 			}
 		}
+	}
+	if rotate != "" && release == required {
+		return upgradeStep{text: "replacing the key of " + rotate + " by one of type aes256k", rotate: rotate}
 	}
 	return upgradeStep{text: "completing the upgrade to the release " + release, release: release}
 }
@@ -112,7 +117,7 @@ func (l *leader) upgrade(ctx context.Context, p *pass) {
 	}
 	plan := func() upgradeStep {
 		view := l.h.Store.View()
-		return planUpgrade(p.status, p.report, func(h *host) string {
+		return planUpgrade(p.status, p.report, nextRotation(p.currentKeys, p.status.GetHosts(), p.responded), func(h *host) string {
 			node := view.Node(h.GetNodeId())
 			switch _, claim := stopClaim(time.Now(), node); {
 			case node.GetHold().Counts():
@@ -135,6 +140,8 @@ func (l *leader) upgrade(ctx context.Context, p *pass) {
 	switch {
 	case step.host != nil:
 		_, err = p.order(ctx, step.host, cephTimeout, &berthv1.CephOrder{Action: &berthv1.CephOrder_Restart{Restart: step.daemon}})
+	case step.rotate != "":
+		err = p.rotate(ctx, step.rotate)
 	case step.release != "":
 		var result *berthv1.CephResult
 		p.administered.RequireRelease = step.release
