@@ -104,7 +104,7 @@ func (u *unit) answer(region string, key *berthv1.ReplicationKey) *berthv1.Repli
 	s := u.status
 	answer := &berthv1.ReplicationAnswer{
 		Role: s.GetRole(), CopyId: s.GetCopyId(), CopyTime: s.GetCopyTime(), Diverged: s.GetDiverged(), Forced: s.GetForced(), Released: s.GetReleased(),
-		Reason: u.r.GetStatus().GetReason(),
+		Reason: u.r.GetStatus().GetReason(), FeatureLevel: u.Store.View().FeatureLevel(),
 	}
 	for _, v := range u.volumes() {
 		answer.VolumeIds = append(answer.VolumeIds, v.GetState().GetId())

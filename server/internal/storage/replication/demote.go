@@ -46,6 +46,10 @@ func (u *unit) beginDemotion(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if lost := lostAt(u.peerLevel, round); lost != "" {
+		return problem.New(problem.Conflict, "", "region %s runs an earlier release, which would drop the VM's %s", u.status.GetPeer(), lost).
+			WithRemedy("nothing was stopped; upgrade that site first")
+	}
 	u.status.Role, u.status.Round = berthv1.RoleDemoting, round
 	return u.save(ctx, nil)
 }

@@ -96,6 +96,7 @@ func (u *unit) offer(ctx context.Context) (refusal, _ error) {
 	if err != nil {
 		return nil, err
 	}
+	u.peerLevel = cmp.Or(peer.GetFeatureLevel(), unreportedLevel)
 	if observe(s, peer); s.GetDiverged() {
 		return nil, errDiverged
 	} else if peer.GetRefused() || peer.GetRole() != berthv1.RoleStandby {

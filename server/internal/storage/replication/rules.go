@@ -144,3 +144,18 @@ func planFailover(images []*berthv1.MirrorImage) (branch bool, _ error) {
 func errNoCopy() error {
 	return problem.New(problem.Conflict, "name", "this site has no complete copy").WithRemedy("see %s", problem.Command("berth replication list"))
 }
+
+// unreportedLevel is the feature level of a site that replicates, but does not report its level.
+const unreportedLevel = 4
+
+// lostAt names a setting of a round's VM that a site with a feature level does not know, or returns "". The level 0 is unknown.
+func lostAt(level uint32, round *berthv1.ReplicationRound) string {
+	switch needs := berthv1.RequirementOf(round.GetVm()); {
+	case level == 0:
+	case needs.Level > level:
+		return needs.Feature
+	case level < berthv1.VMHardwareLevel && round.GetResolved().GetHardwareVersion() > berthv1.OriginalHardware:
+		return "hardware_version"
+	}
+	return ""
+}

@@ -223,3 +223,23 @@ func TestDeletionKeepsTheOnlyCopy(t *testing.T) {
 		}
 	}
 }
+
+func TestSettingsThatAnEarlierSiteLoses(t *testing.T) {
+	for want, round := range map[string]*berthv1.ReplicationRound{
+		"":                 {Vm: &berthv1.VM{Cpus: 2}, Resolved: &berthv1.VMResolved{HardwareVersion: 1}},
+		"nested":           {Vm: &berthv1.VM{Nested: true}},
+		"cpu_model":        {Vm: &berthv1.VM{CpuModel: "EPYC"}},
+		"hardware_version": {Vm: &berthv1.VM{}, Resolved: &berthv1.VMResolved{HardwareVersion: 2}},
+	} {
+		if got := lostAt(unreportedLevel, round); got != want || lostAt(berthv1.FeatureLevel(), round)+lostAt(0, round) != "" {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		u := &unit{peerLevel: unreportedLevel, status: &berthv1.ReplicationStatus{Role: berthv1.RolePrimary, CopyId: "round", Round: round}}
+		if reason := u.reason(nil); (reason == "") != (want == "") {
+			t.Errorf("with %q, the replication's reason is %q", want, reason)
+		}
+	}
+	if got := lostAt(unreportedLevel, nil); got != "" {
+		t.Errorf("a volume loses %q", got)
+	}
+}

@@ -37,6 +37,8 @@ type unit struct {
 	r      *berthv1.Resource
 	spec   *berthv1.Replication
 	status *berthv1.ReplicationStatus
+	// peerLevel is the peer's feature level, or 0 until it has answered an offer.
+	peerLevel uint32
 }
 
 // load returns a replication, or nil.
@@ -45,7 +47,7 @@ func (s *Service) load(key controller.Key) *unit {
 	if r == nil {
 		return nil
 	}
-	return &unit{s, r, storagekind.Replication.Spec(r), storagekind.ReplicationStatus(r)}
+	return &unit{Service: s, r: r, spec: storagekind.Replication.Spec(r), status: storagekind.ReplicationStatus(r)}
 }
 
 func (u *unit) key() *berthv1.ReplicationKey {
@@ -135,6 +137,8 @@ func (u *unit) reason(outcome error) string {
 		return "waiting for the first complete copy"
 	case s.GetLate():
 		return "the copy is from " + s.GetCopyTime().AsTime().Format(time.RFC3339) + ", and has missed the schedule"
+	case lostAt(u.peerLevel, s.GetRound()) != "":
+		return fmt.Sprintf("the data is copied, but a failover would lose the VM's %s; upgrade region %s", lostAt(u.peerLevel, s.GetRound()), s.GetPeer())
 	}
 	return ""
 }
