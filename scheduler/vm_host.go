@@ -33,6 +33,7 @@ func (c *vmChecks) key() string {
 	for _, t := range c.tasks {
 		h := c.hardware(t)
 		fmt.Fprintf(&b, " vm=%q%t%q", t.GuestArch(), t.NeedsNestingHost(), []string{t.MachineTypeOn("amd64", h.GetMachineType()), t.MachineTypeOn("arm64", h.GetMachineType())})
+		fmt.Fprint(&b, hasMounts(t), hasDevices(t))
 		b.WriteString(c.after.hardwareKey(h))
 	}
 	return b.String() + c.after.emulatedOn
@@ -60,11 +61,29 @@ func (c *vmChecks) failures(n *berthv1.Node, yield func(name, detail string) boo
 		if host == nil {
 			continue // the node's driver decides
 		}
+		if why := userFailure(host, t); why != "" {
+			return yield(explain.VMUser, fmt.Sprintf("%.200s", why))
+		}
 		if why := c.hardwareFailure(n, t, h); why != "" {
 			return yield(explain.VMHardware, why)
 		}
 	}
 	return true
+}
+
+func hasMounts(t *berthv1.Task) bool { return len(t.GetVolumeMounts()) > 0 }
+
+func hasDevices(t *berthv1.Task) bool { return len(t.GetResources().GetDevices()) > 0 }
+
+// userFailure returns why a host cannot run a VM without root, or "".
+func userFailure(host *berthv1.VMHost, t *berthv1.Task) string {
+	switch {
+	case hasMounts(t) && host.GetMountProblem() != "":
+		return host.GetMountProblem()
+	case hasDevices(t) && host.GetPassthroughProblem() != "":
+		return host.GetPassthroughProblem()
+	}
+	return host.GetUserProblem()
 }
 
 // hardwareFailure returns why a node cannot provide what a VM asks for, or the hardware h that it has, or "".

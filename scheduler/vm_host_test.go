@@ -140,3 +140,20 @@ func TestMigrationNeedsACompatibleCPU(t *testing.T) {
 		t.Errorf("a nesting VM: %q", got)
 	}
 }
+
+func TestHostThatNeedsRoot(t *testing.T) {
+	f, _ := vmFleet(t, &berthv1.VMHost{UserProblem: "no IDs"})
+	if got := refusal(f, vmGroup(t, nil)); !strings.Contains(got, "no IDs; ask the operator of n1") {
+		t.Errorf("got %q", got)
+	}
+	host := &berthv1.VMHost{MountProblem: "no bindfs", PassthroughProblem: "no locked memory"}
+	for want, task := range map[string]*berthv1.Task{
+		"":                 {},
+		"no bindfs":        {VolumeMounts: []*berthv1.VolumeMount{{}}},
+		"no locked memory": {Resources: &berthv1.Resources{Devices: []*berthv1.DeviceAsk{{Kind: "gpu"}}}},
+	} {
+		if got := userFailure(host, task); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -98,7 +98,7 @@ type Agent struct {
 
 // Qemu configures the qemu driver.
 type Qemu struct {
-	User       string   `cfg:"user" check:"name" doc:"User that QEMU switches to after opening its files. Default: the agent's user."`
+	User       string   `cfg:"user" check:"name" doc:"User of all QEMU and swtpm processes. With root, virtiofsd also runs as root. Default: each VM gets a user ID of its own."`
 	ImageDirs  []string `cfg:"image_dirs" check:"path" doc:"Directories from which jobs may load images by absolute path. Default: none; with -dev: all."`
 	ImageKeys  []string `cfg:"image_keys" doc:"Minisign public keys. If set, every image from outside the cluster's store must be signed by one of them."`
 	ImageCache Size     `cfg:"image_cache" doc:"Disk space for cached images that no VM uses. Default 32GiB."`

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/berthd/berth/drivers"
@@ -286,8 +287,13 @@ func (r *diskRead) connect(ctx context.Context, export, metadata string) (nbdCon
 	if err != nil {
 		return nbdConn{}, unavailable("reading a disk", err)
 	}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	c := nbdConn{close: func() error { stop(); return conn.Close() }}
+	release, err := r.t.holdOpen(conn)
+	if err != nil {
+		return nbdConn{}, unavailable("reading a disk", errors.Join(err, conn.Close()))
+	}
+	disconnect := sync.OnceValue(func() error { defer release(); return conn.Close() })
+	stop := context.AfterFunc(ctx, func() { _ = disconnect() })
+	c := nbdConn{close: func() error { stop(); return disconnect() }}
 	if c.Client, err = nbd.Connect(conn, export, metadata); err != nil {
 		return nbdConn{}, unavailable("reading a disk", errors.Join(err, c.close()))
 	}

@@ -57,7 +57,6 @@ func (f *fixture) readDisks(t *drivers.Task, marks drivers.Marks, check func(dis
 func TestReadDisks(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	f.dropPrivileges()
 	task := f.task(f.haltedVM(disk("root", nil), volumeDisk("plain"), volumeDisk("secret")))
 	task.Volumes = []drivers.Volume{f.fileVolume("plain", 4), f.encryptedVolume("secret", 4)}
 	f.start(task)
@@ -181,6 +180,8 @@ func (v *targetVM) backUp() (_ *berthv1.Backup, read uint64) {
 // change overwrites every hundredth block of 64 KiB with random data, through the disk's device.
 func (v *targetVM) change() {
 	source, block := filepath.Join(v.TempDir(), "block"), make([]byte, 64<<10)
+	v.must(errors.Join(os.WriteFile(source, nil, 0o600), os.Chmod(source, 0o644))) // QEMU reads it without root
+	v.must(errors.Join(os.Chmod(filepath.Dir(source), 0o711), os.Chmod(filepath.Dir(filepath.Dir(source)), 0o711)))
 	for offset := uint64(50 * len(block)); offset < v.volume.SizeMiB<<20; offset += uint64(100 * len(block)) {
 		_, _ = rand.Read(block)
 		v.must(os.WriteFile(source, block, 0o600))

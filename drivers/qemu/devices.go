@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/user"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -108,9 +106,9 @@ func checkGroupFree(group string) error {
 	return nil // the file exists only while the functions are bound to vfio-pci
 }
 
-// bind binds the functions to vfio-pci and makes Config.User the owner of their groups. QEMU must
+// bind binds the functions to vfio-pci and makes QEMU's user the owner of their groups. QEMU must
 // open hotplugged devices itself, because its vfio-pci device does not accept a descriptor.
-func bind(plan []binding, runAs string) error {
+func bind(plan []binding, owner hostUser) error {
 	for _, b := range plan {
 		if b.Driver == vfio {
 			continue
@@ -120,16 +118,13 @@ func bind(plan []binding, runAs string) error {
 				WithRemedy("load the vfio-pci module on the node")
 		}
 	}
-	return chownGroups(sysPCI, "/dev/vfio", plan, runAs)
+	return chownGroups(sysPCI, "/dev/vfio", plan, owner)
 }
 
 // unbind returns the functions to their previous drivers.
-func unbind(plan []binding, runAs string) error {
-	var errs []error
-	if runAs != "" {
-		// Functions that were already bound to vfio-pci stay bound, so reset their owner.
-		errs = append(errs, chownGroups(sysPCI, "/dev/vfio", plan, "0:0"))
-	}
+func unbind(plan []binding) error {
+	// Functions that were already bound to vfio-pci stay bound, so reset their owner.
+	errs := []error{chownGroups(sysPCI, "/dev/vfio", plan, hostUser{})}
 	for _, b := range plan {
 		current := driverOf(b.Address)
 		// The agent binds granted functions in advance, and may already have restored them.
@@ -141,41 +136,18 @@ func unbind(plan []binding, runAs string) error {
 	return errors.Join(errs...)
 }
 
-// chownGroups changes the owner of the functions' IOMMU group files in dev. runAs is "name" or
-// "uid:gid"; if it is empty, nothing changes.
-func chownGroups(sys, dev string, plan []binding, runAs string) error {
-	if runAs == "" || len(plan) == 0 {
-		return nil
-	}
-	uid, gid, err := parseUser(runAs)
-	if err != nil {
-		return problem.New(problem.Unavailable, "resources.devices", "the agent's qemu.user: %w", err)
-	}
+// chownGroups changes the owner of the functions' IOMMU group files in dev.
+func chownGroups(sys, dev string, plan []binding, owner hostUser) error {
 	for _, b := range plan {
 		group, err := os.Readlink(filepath.Join(sys, "devices", b.Address, "iommu_group"))
 		if err == nil {
-			err = os.Chown(filepath.Join(dev, filepath.Base(group)), uid, gid)
+			err = os.Chown(filepath.Join(dev, filepath.Base(group)), int(owner.UID), int(owner.GID))
 		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return unavailable("changing the owner of a VFIO device", err)
 		}
 	}
 	return nil
-}
-
-// parseUser parses a user in the format of QEMU's -runas option.
-func parseUser(text string) (uid, gid int, err error) {
-	u, g, numeric := strings.Cut(text, ":")
-	if !numeric {
-		account, err := user.Lookup(text)
-		if err != nil {
-			return 0, 0, err
-		}
-		u, g = account.Uid, account.Gid
-	}
-	uid, uerr := strconv.Atoi(u)
-	gid, gerr := strconv.Atoi(g)
-	return uid, gid, errors.Join(uerr, gerr)
 }
 
 // rebind moves a function from one driver to another. Either name may be empty.

@@ -31,23 +31,17 @@ func TestChownGroups(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, step := range []struct {
-		user     string
-		uid, gid uint32
-	}{{"", 0, 0}, {"1234:5678", 1234, 5678}, {"root", 0, 0}} {
-		if err := chownGroups(sys, dev, plan, step.user); err != nil {
+	for _, user := range []hostUser{{1234, 5678}, {}} {
+		if err := chownGroups(sys, dev, plan, user); err != nil {
 			t.Fatal(err)
 		}
 		info, err := os.Stat(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if s := info.Sys().(*syscall.Stat_t); s.Uid != step.uid || s.Gid != step.gid {
-			t.Errorf("with user %q the owner is %d:%d", step.user, s.Uid, s.Gid)
+		if s := info.Sys().(*syscall.Stat_t); s.Uid != user.UID || s.Gid != user.GID {
+			t.Errorf("with user %v the owner is %d:%d", user, s.Uid, s.Gid)
 		}
-	}
-	if err := chownGroups(sys, dev, plan, "no-such-user"); err == nil {
-		t.Error("an unknown user was accepted")
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// A running QEMU may have dropped its privileges (Config.User). The driver therefore opens files
+// A running QEMU has dropped its privileges (user.go). The driver therefore opens files
 // for it and passes the descriptors.
 
 // passFile passes an open file to QEMU and returns a name that QEMU accepts as a path. done
@@ -54,6 +54,9 @@ type fdPasser struct {
 
 // execute runs a QMP command, replacing the files and taps that it names with descriptors.
 func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
+	if c.Name == "device_add" {
+		return addDevice(ctx, mon, c.Args)
+	}
 	if c.Name != "blockdev-add" && c.Name != "netdev_add" && c.Name != "object-add" {
 		return mon.Run(ctx, c.Name, c.Args, nil)
 	}
@@ -80,6 +83,20 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 		return err
 	}
 	return mon.Run(ctx, c.Name, args, nil)
+}
+
+// addDevice adds a device, without an I/O thread that is unsafe in the running QEMU.
+func addDevice(ctx context.Context, mon *qmp.Monitor, args json.RawMessage) error {
+	if safe := machine.InMainThread(string(args)); safe != string(args) {
+		var version struct{ QEMU struct{ Major int } }
+		if err := mon.Run(ctx, "query-version", nil, &version); err != nil {
+			return err
+		}
+		if version.QEMU.Major < machine.IOThreadVersion {
+			args = json.RawMessage(safe)
+		}
+	}
+	return mon.Run(ctx, "device_add", args, nil)
 }
 
 // addObject adds a QEMU object. It sends a secret's value, because QEMU cannot read the file.
@@ -134,7 +151,7 @@ func (h *fdPasser) passFiles(ctx context.Context, node map[string]any, direct bo
 func (h *fdPasser) passTap(ctx context.Context, netdev map[string]any) error {
 	queues, _ := netdev["queues"].(float64)
 	name, _ := netdev["ifname"].(string)
-	err := h.passQueues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name, queues > 1) })
+	err := h.passQueues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name) })
 	if err == nil && netdev["vhost"] == true {
 		err = h.passQueues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
 	}
@@ -161,4 +178,23 @@ func (h *fdPasser) passQueues(ctx context.Context, netdev map[string]any, option
 	}
 	netdev[option] = strings.Join(names, ":")
 	return nil
+}
+
+// openTenantTaps opens the queues of a VM's taps on tenant networks, for a QEMU that inherits them from the descriptor first
+// on. QEMU cannot open a multi-queue tap for a single queue. The caller closes the files, even after an error.
+func openTenantTaps(m *machine.Machine, first int) (files []*os.File, fds map[string][]int, _ error) {
+	fds = map[string][]int{}
+	for _, p := range m.Parts {
+		if p.Tap == "" {
+			continue
+		}
+		for range p.Queues() {
+			f, err := network.OpenTap(p.Tap)
+			if err != nil {
+				return files, nil, fmt.Errorf("opening interface %s: %w", p.Tap, err)
+			}
+			fds[p.Tap], files = append(fds[p.Tap], first+len(files)), append(files, f)
+		}
+	}
+	return files, fds, nil
 }

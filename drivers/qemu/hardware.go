@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
@@ -76,6 +77,7 @@ func inheritedHardware(t *drivers.Task) machine.Hardware {
 	}
 	return machine.Hardware{
 		Version: previous.GetVersion(), Type: previous.GetMachineType(), GenerationID: previous.GetGenerationId(), Accel: previous.GetAccel(),
+		RewindTimeMs: previous.GetRewindTimeMs(),
 	}
 }
 
@@ -104,6 +106,11 @@ func (d *Driver) hardwareFor(ctx context.Context, t *drivers.Task, c *berthv1.Qe
 			h.Version = cmp.Or(h.Version, min(t.Platform.GetHardwareVersion(), berthv1.NewestHardware))
 		} else if exists(filepath.Join(homeDir(t), identityFile)) && !host.KVM { // earlier releases emulated without permission
 			h.Accel = cmp.Or(h.Accel, berthv1.AccelTCG)
+		}
+	}
+	for _, v := range t.Volumes {
+		if !v.ReadOnly && v.RewindTimeMs > h.RewindTimeMs {
+			h.GenerationID, h.RewindTimeMs = "", v.RewindTimeMs
 		}
 	}
 	if h = h.With(c, host, t.Platform.GetMachineTypes()); !h.Modern() {
@@ -150,7 +157,7 @@ func (t *task) renewGeneration() error {
 	if err := storeHardware(t.spec, h); err != nil {
 		return err
 	}
-	t.publishHardware(h)
+	t.publishHardware(h, false) // QEMU is about to be replaced
 	return nil
 }
 
@@ -172,12 +179,15 @@ func (t *task) reportHardware(r *record) {
 	if err != nil {
 		t.d.log.Error("cannot record the VM's hardware", "task", t.id, "error", err)
 	}
-	t.publishHardware(h)
+	t.publishHardware(h, t.d.startedAsRoot(r))
 }
 
-func (t *task) publishHardware(h machine.Hardware) {
+func (t *task) publishHardware(h machine.Hardware, startedAsRoot bool) {
 	t.watchers.change("", func(c *drivers.Condition) {
-		c.Hardware = &berthv1.VMHardware{Version: h.Version, MachineType: h.Type, GenerationId: h.GenerationID, Accel: h.Accel, Cpu: c.Hardware.GetCpu()}
+		c.Hardware = &berthv1.VMHardware{
+			Version: h.Version, MachineType: h.Type, GenerationId: h.GenerationID, RewindTimeMs: h.RewindTimeMs, Accel: h.Accel,
+			Cpu: c.Hardware.GetCpu(), StartedAsRoot: startedAsRoot,
+		}
 	})
 }
 
@@ -198,7 +208,7 @@ func (s *supervisor) publishCPU(ctx context.Context, m *machine.Machine) {
 	}
 	s.cpuPublished = true
 	s.t.watchers.change("", func(c *drivers.Condition) {
-		c.Hardware = cmp.Or(c.Hardware.WithoutCPU(), &berthv1.VMHardware{})
+		c.Hardware = proto.CloneOf(cmp.Or(c.Hardware, &berthv1.VMHardware{}))
 		c.Hardware.Cpu = cpu
 	})
 }

@@ -3,6 +3,7 @@ package qemu_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/vishvananda/netlink"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -129,6 +131,55 @@ func TestHardwareOfAVMOnVolumes(t *testing.T) {
 	f.wantHardware(task, "in the next allocation", first)
 	f.must(f.d.Remove(f.ctx(), task, nil))
 	f.wantRenewed(boot(nil, drivertest.Config{"state_volume": "state"}), "as a copy", first)
+}
+
+func TestRestoreRenewsTheGeneration(t *testing.T) {
+	f := setUp(t)
+	task, dir := f.task(f.haltedVM(disk("own", nil), volumeDisk("data"))), t.TempDir()
+	task.Volumes = []drivers.Volume{f.fileVolume("data", 4)}
+	f.start(task)
+	last := f.hardware(task)
+	f.copy(task, dir, drivers.CopyRequest{})
+	layers := []drivers.DiskLayers{{Disk: "own", Files: []string{filepath.Join(dir, "own.qcow2")}}}
+	f.must(f.d.RestoreWith(f.ctx(), task.ID, layers, nil, nil))
+	last = f.wantRenewed(task, "after a restore of its own disk", last)
+	f.must(f.d.RestoreWith(f.ctx(), task.ID, nil, nil, func() error { return nil }))
+	last = f.wantRenewed(task, "after a restore of its volume", last)
+
+	task.Volumes[0].RewindTimeMs = 5
+	f.restart(task)
+	last = f.wantRenewed(task, "after a revert of the volume alone", last)
+	f.restart(task)
+	f.wantHardware(task, "after the next restart", last)
+}
+
+// A new VM has several queues without naming a hardware version, and an earlier one keeps its single queue, also
+// through a suspend. The agent creates the same tap for both.
+func TestQueuesOnATenantNetwork(t *testing.T) {
+	f := setUp(t)
+	for version, want := range map[uint32]int{1: 1, 2: 2} {
+		tap := &netlink.Tuntap{
+			LinkAttrs: netlink.LinkAttrs{Name: fmt.Sprintf("bq%d-%d", version, os.Getpid())}, Mode: netlink.TUNTAP_MODE_TAP,
+			Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR | netlink.TUNTAP_MULTI_QUEUE,
+		}
+		f.must(netlink.LinkAdd(tap))
+		t.Cleanup(func() { _ = netlink.LinkDel(tap) })
+		for _, queue := range tap.Fds {
+			f.must(queue.Close())
+		}
+		task := f.task(f.haltedVM())
+		task.Platform.HardwareVersion, task.Network.Taps = version, []drivers.Tap{{Network: "lan", Name: tap.Name, MAC: "02:00:00:00:00:01"}}
+		f.start(task)
+		f.act(task, drivers.ActionSuspend)
+		f.act(task, drivers.ActionResume)
+		var several bool
+		f.monitor(task, "qom-get", block{"path": "/machine/peripheral/nic-lan", "property": "mq"}, &several)
+		link, err := netlink.LinkByName(tap.Name)
+		f.must(err)
+		if open := link.(*netlink.Tuntap); open.Queues+open.DisabledQueues != want || several != (want > 1) {
+			t.Errorf("version %d: the tap has %d+%d queues, and the guest's interface several: %v", version, open.Queues, open.DisabledQueues, several)
+		}
+	}
 }
 
 // forgetHardware leaves a running VM's files as release df3de830 wrote them.

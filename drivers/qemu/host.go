@@ -193,6 +193,7 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	}
 	info.Healthy = true
 	info.Attributes, info.VmHost = attributesOf(host), d.vmHost(host)
+	d.addUserProblems(info.GetVmHost(), host)
 	var messages []string
 	for _, arch := range slices.Sorted(maps.Keys(host.Guests)) {
 		messages = append(messages, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))

@@ -23,14 +23,18 @@ func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, gr
 	for _, tap := range taps {
 		r.Taps = append(r.Taps, tap.Links()...)
 	}
-	var err error
+	user, err := d.claimUser(dir)
+	if err != nil {
+		return err
+	}
+	r.User = &user
 	if r.Bound, err = planBinding(r.Machine.Passthrough); err != nil {
 		return err
 	}
 	if err := dir.write(recordFile, r); err != nil {
 		return err
 	}
-	if err := checkHugepages(t.Grant); err != nil {
+	if err := cmp.Or(hideFiles(localDir(t), homeDir(t)), checkHugepages(t.Grant)); err != nil {
 		return err
 	}
 	if err := group.Make(); err != nil {
@@ -47,7 +51,7 @@ func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, gr
 	if err := setVFMACs(r.Bound, r.Machine.VFMACs); err != nil {
 		return err
 	}
-	return bind(r.Bound, d.cfg.User)
+	return bind(r.Bound, user)
 }
 
 // limits returns the VM's cgroup limits. There is no pids limit, because guest processes are not

@@ -89,10 +89,6 @@ func TestNoHugepages(t *testing.T) {
 // QEMU drops its privileges after opening its files.
 func TestUser(t *testing.T) {
 	f := setUp(t)
-	f.d.Close()
-	cfg := qemutest.Config(f.g, parent, f.images)
-	cfg.User = "nobody"
-	f.d = qemu.New(cfg)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", pingHost, "tick"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 16}},
 	}))

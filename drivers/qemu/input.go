@@ -40,7 +40,7 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 	in := &machine.Input{
 		Name: cmp.Or(t.Env["BERTH_ALLOC_NAME"], t.ID), UUID: machine.UUID(identity.ID), Config: withImageFirmware(t, c),
 		Resources: t.Resources, Grant: t.Grant, SharedCPUs: t.SharedCPUs, Cells: t.Cells, Host: *d.host.get(ctx),
-		SeedISO: p.Seed, Kernel: p.Kernel, Initrd: p.Initrd, Firmware: p.Firmware, Ports: t.Ports, RunAs: d.cfg.User,
+		SeedISO: p.Seed, Kernel: p.Kernel, Initrd: p.Initrd, Firmware: p.Firmware, Ports: t.Ports,
 		NativeAIO: hasNativeAIO(), SharedCPU: t.Platform.GetCpu(),
 	}
 	for _, m := range guestMounts(t) {

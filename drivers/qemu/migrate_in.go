@@ -158,11 +158,18 @@ func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer,
 	// host still owns them.
 	o.PostCopy = !paused && !shared && t.config.GetMigration().GetPostCopy() != nil
 	r := &migration.Receiver{
-		Monitor: mon, Dir: localDir(t.spec), Disks: disks, Ports: t.d.cfg.MigrationPorts, Log: t.d.log.With("task", t.id),
+		Monitor: mon, Dir: string(t.dir), Disks: disks, Ports: t.d.cfg.MigrationPorts, Log: t.d.log.With("task", t.id),
 		// A VM that stays paused would otherwise have no active local disks until it resumes.
 		LateActivate: !paused || shared,
 	}
-	return o, r.Listen(ctx, o)
+	if !o.PostCopy {
+		return o, r.Listen(ctx, o)
+	}
+	err := t.withUserfaultfd(func() error { return r.Listen(ctx, o) })
+	if err == nil && !o.PostCopy {
+		t.watchers.queueEvent(noPostCopy)
+	}
+	return o, err
 }
 
 // resumeIncoming resumes a migrated VM. If its QEMU is gone, the VM is booted from its disks,
@@ -246,7 +253,7 @@ func (t *task) completeIncoming(ctx context.Context) error {
 	if m.InPostCopy() {
 		return nil // the supervisor completes the migration
 	}
-	if err := migration.Reset(ctx, mon, localDir(t.spec)); err != nil {
+	if err := migration.Reset(ctx, mon, string(t.dir)); err != nil {
 		t.d.log.Warn("cannot reset migration settings", "task", t.id, "error", err)
 	}
 	return nil

@@ -108,7 +108,7 @@ func (t *task) send(ctx context.Context, o *migration.Offer, notify func(drivers
 	if _, err := t.update(func(r *record) { r.Phase = phaseSending }); err != nil {
 		return err
 	}
-	s := &migration.Sender{Monitor: mon, Dir: localDir(t.spec), To: o, Limits: r.Config.GetMigration(), OnProgress: notify}
+	s := &migration.Sender{Monitor: mon, Dir: string(t.dir), To: o, Limits: r.Config.GetMigration(), OnProgress: notify}
 	if s.Disks, err = mirroredDisks(ctx, mon, t.spec, r.Machine, idle, false); err == nil {
 		err = s.Send(ctx)
 	}
@@ -142,7 +142,7 @@ func (t *task) abortMigration(mon *qmp.Monitor) {
 	if err == nil {
 		err = migration.StopMirrors(ctx, mon, true)
 	}
-	err = errors.Join(err, migration.Reset(ctx, mon, localDir(t.spec)))
+	err = errors.Join(err, migration.Reset(ctx, mon, string(t.dir)))
 	var r *record
 	if err == nil {
 		r, err = t.commitRunning()

@@ -58,7 +58,7 @@ func (s *supervisor) checkPostCopy(ctx context.Context) *drivers.Exit {
 	switch {
 	case err == nil && m.Status == "completed":
 		if _, err = s.t.update(func(r *record) { r.RestBy = time.Time{} }); err == nil {
-			err = migration.Reset(ctx, s.mon, localDir(s.t.spec))
+			err = migration.Reset(ctx, s.mon, string(s.t.dir))
 		}
 		if err != nil {
 			s.t.d.log.Warn("cannot reset migration settings", "task", s.t.id, "error", err)

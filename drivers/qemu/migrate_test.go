@@ -131,6 +131,9 @@ func TestPostCopy(t *testing.T) {
 	for _, rest := range []string{"stays", "follows", "is lost"} {
 		t.Run(rest, func(t *testing.T) {
 			f, dest := setUp(t), anotherHost(t)
+			if !dest.hasPostCopyWithoutRoot() {
+				dest.runVMsAs("root")
+			}
 			// Dirty pages cheaply, so that the guest outruns the copy even on a busy host.
 			config := qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "head -c 8000000 /dev/zero | tr '\\0' x >/dev/shm/x",
 				"while :; do dd if=/dev/shm/x of=/dev/shm/y bs=4k conv=notrunc 2>/dev/null; done & tick"), drivertest.Config{

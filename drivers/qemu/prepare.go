@@ -85,7 +85,7 @@ func localDir(t *drivers.Task) string {
 }
 
 func makeLocalDir(t *drivers.Task) error {
-	if err := persist.MkdirAll(localDir(t), 0o711); err != nil {
+	if err := persist.MkdirAll(localDir(t), 0o700); err != nil {
 		return unavailable("creating the VM's directory", err)
 	}
 	return nil

@@ -40,21 +40,27 @@ type incoming struct {
 // spawn starts QEMU in the cgroup and in a new session. QEMU inherits the lock.
 //
 // If the disks are leased, QEMU's parent is a guard that renews the lease (package lease).
-func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File, from *incoming, guard *leaseSpec) (*process, error) {
-	args := m.Line()
-	files := []*os.File{lock}
-	switch {
-	case from == nil:
-	case from.memory != nil:
-		files = append(files, from.memory)
-		args = append(args, "-incoming", "fd:4") // after 0, 1, 2 and the lock
-	default:
-		args = append(args, "-incoming", "defer")
+func spawn(dir stateDir, r *record, host *machine.Host, group *cgroup.Group, lock *os.File, from *incoming, guard *leaseSpec) (*process, error) {
+	m, migrating := r.Machine, from != nil && from.memory == nil
+	files, source := []*os.File{lock}, "defer"
+	if from != nil && !migrating {
+		files, source = append(files, from.memory), "fd:4" // after 0, 1, 2 and the lock
+	}
+	taps, tapFDs, err := openTenantTaps(m, 3+len(files))
+	for _, tap := range taps {
+		defer tap.Close()
+	}
+	if err != nil {
+		return nil, err
+	}
+	files = append(files, taps...)
+	args := m.LineFor(machine.Launch{UID: r.User.UID, GID: r.User.GID, TapFDs: tapFDs}, host)
+	if from != nil {
+		args = append(args, "-incoming", source)
 	}
 	if guard == nil {
 		return start(dir, group, files, 0, m.Binary, args)
 	}
-	migrating := from != nil && from.memory == nil
 	args = lease.Guarded(guard.dir, guard.holder, migrating, len(files), m.Binary, args)
 	return start(dir, group, files, syscall.CLONE_NEWPID, fmt.Sprintf("/proc/%d/exe", os.Getpid()), args)
 }
@@ -103,6 +109,9 @@ func start(dir stateDir, group *cgroup.Group, files []*os.File, flags uintptr, p
 		cmd.Env = append(cmd.Env, "QEMU_MODULE_DIR="+dir)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: flags}
+	if groups, _ := os.Getgroups(); len(groups) > 0 { // swtpm would keep them
+		cmd.SysProcAttr.Credential = &syscall.Credential{}
+	}
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}

@@ -26,9 +26,11 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/config"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/internal/migration"
 	"github.com/berthd/berth/drivers/qemu/internal/network"
+	"github.com/berthd/berth/internal/workload/userns"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -46,8 +48,7 @@ type Config struct {
 	CgroupParent string
 	// Images configures the image store. Its Dir is required.
 	Images image.Config
-	// User is the user that QEMU switches to after opening its files; empty keeps the agent's
-	// user.
+	// User names the user of all QEMU and swtpm processes. If it is empty, each VM gets IDs of its own.
 	User string
 	// AllowEmulation lets a host whose KVM does not work emulate VMs of its own architecture.
 	AllowEmulation bool
@@ -69,6 +70,8 @@ type Driver struct {
 	cgroups func() (*cgroup.Host, error)
 	store   func() (*image.Store, error)
 	host    hostProbe
+	// tryVMUser caches the function of that name.
+	tryVMUser func() error
 
 	mu     sync.Mutex
 	tasks  map[string]*task // started or recovered by this instance
@@ -102,7 +105,7 @@ func New(cfg Config) *Driver {
 		cache = filepath.Join(cfg.Images.Dir, "kvm.json")
 	}
 	return &Driver{
-		cfg: cfg, log: cfg.Log, tasks: map[string]*task{},
+		cfg: cfg, log: cfg.Log, tasks: map[string]*task{}, tryVMUser: sync.OnceValue(tryVMUser),
 		host:    hostProbe{cache: cache, log: cfg.Log},
 		cgroups: sync.OnceValues(func() (*cgroup.Host, error) { return cgroup.Probe(cfg.CgroupParent) }),
 		store:   sync.OnceValues(func() (*image.Store, error) { return image.New(cfg.Images) }),
@@ -236,13 +239,26 @@ func (d *Driver) releaseResources(ctx context.Context, dir stateDir, group *cgro
 	if err := group.Remove(); err != nil {
 		return unavailable("removing the VM's cgroup", err)
 	}
-	if r == nil {
-		return nil
+	if err := stage.Remove(ctx, dir.key()); err != nil {
+		return unavailable("unmounting the VM's shared volumes", err)
 	}
+	if r != nil {
+		if err := releaseDevices(r); err != nil {
+			return err
+		}
+	}
+	if err := userns.ReleaseVMIDs(dir.key()); err != nil {
+		return unavailable("releasing the VM's user", err)
+	}
+	return nil
+}
+
+func releaseDevices(r *record) error {
+	reclaimUserfaultfd(r.User)
 	if err := network.RemoveLinks(r.Taps); err != nil {
 		return unavailable("removing the VM's network interfaces", err)
 	}
-	if err := unbind(r.Bound, d.cfg.User); err != nil {
+	if err := unbind(r.Bound); err != nil {
 		return unavailable("releasing the VM's devices", err)
 	}
 	return nil

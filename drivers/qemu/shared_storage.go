@@ -48,7 +48,7 @@ func openHome(t *drivers.Task) (time.Duration, error) {
 	}
 	term, err := storage.Open(root, shared)
 	if err == nil {
-		err = os.MkdirAll(homeDir(t), 0o711)
+		err = os.MkdirAll(homeDir(t), 0o700)
 	}
 	return term, err
 }

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -115,15 +116,7 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 		e.ID = with.ID
 	}
 	if req.Memory {
-		if t.stopped() {
-			return nil, problem.New(problem.Conflict, "memory", "a stopped VM has no memory to save").WithRemedy("take the snapshot without memory")
-		}
-		// The saved page cache would not match a volume that has changed since.
-		if i := slices.IndexFunc(r.Machine.Volumes(), func(v *machine.AttachedVolume) bool { return !v.ReadOnly }); i >= 0 {
-			return nil, problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", r.Machine.Volumes()[i].Name).
-				WithRemedy("take the snapshot without memory")
-		}
-		if err := checkStateSavable(r); err != nil {
+		if err := t.checkMemorySnapshot(ctx, r); err != nil {
 			return nil, err
 		}
 		e.Layout, e.CPU = r.Machine.Layout(), r.Machine.CPUOption()
@@ -147,6 +140,19 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 	t.watchers.emit("snapshot " + e.Name)
 	s := e.Snapshot
 	return &s, nil
+}
+
+// checkMemorySnapshot refuses a snapshot with memory of a VM that cannot have one.
+func (t *task) checkMemorySnapshot(ctx context.Context, r *record) error {
+	const remedy = "take the snapshot without memory"
+	if t.stopped() {
+		return problem.New(problem.Conflict, "memory", "a stopped VM has no memory to save").WithRemedy(remedy)
+	}
+	// The saved page cache would not match a volume that has changed since.
+	if i := slices.IndexFunc(r.Machine.Volumes(), func(v *machine.AttachedVolume) bool { return !v.ReadOnly }); i >= 0 {
+		return problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", r.Machine.Volumes()[i].Name).WithRemedy(remedy)
+	}
+	return cmp.Or(t.checkIOThreads(ctx, r), checkStateSavable(r))
 }
 
 // saveSnapshot makes QEMU snapshot all disks atomically.

@@ -78,6 +78,9 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	}
 	vm.reportHardware(r)
 	vm.reportMissingFeatures(ctx)
+	if c.GetIoThreads() > 0 && r.Machine.HasUnsafeIOThreads(d.host.get(ctx)) {
+		vm.watchers.queueEvent("io_threads needs QEMU 9.0 on this node; the disks use QEMU's main thread")
+	}
 	return r.handle(), nil
 }
 
@@ -100,18 +103,17 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := d.setUpHost(t, c, r, group); err != nil {
 		return nil, err
 	}
-	if err := d.startTPM(ctx, t, c, group); err != nil {
+	if err := d.startTPM(ctx, t, c, group, *r.User); err != nil {
 		return nil, err
 	}
-	if err := d.startVirtiofs(ctx, t, r.Machine, group); err != nil {
+	if err := d.startVirtiofs(ctx, t, r.Machine, group, *r.User); err != nil {
 		return nil, err
 	}
 	guard, err := leaseSpecOf(t)
 	if err != nil {
 		return nil, err
 	}
-	r.Machine.AdaptTo(d.host.get(ctx))
-	process, err := spawn(dir, r.Machine, group, lock, from, guard)
+	process, err := spawn(dir, r, d.host.get(ctx), group, lock, from, guard)
 	if err != nil {
 		return nil, unavailable("starting QEMU", err)
 	}

@@ -63,6 +63,8 @@ type record struct {
 	Boot    string    `json:"boot"` // the host's boot id
 	PID     int       `json:"pid"`
 	Started time.Time `json:"started"`
+	// User is the user of the last QEMU; see userOf.
+	User *hostUser `json:"user,omitempty"`
 	// Paused means that the vCPUs should be stopped. Why is the human-readable reason.
 	Paused bool   `json:"paused,omitempty"`
 	Why    string `json:"why,omitempty"`

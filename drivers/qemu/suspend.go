@@ -146,6 +146,7 @@ func (t *task) resumeSuspended(ctx context.Context, r *record) error {
 		}
 		return t.abortResume(asProblem(ctx, err))
 	}
+	t.reportHardware(r)
 	return nil
 }
 

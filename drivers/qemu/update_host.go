@@ -56,7 +56,7 @@ func (u *updater) bindDevices() error {
 	if err := u.t.dir.write(recordFile, u.r); err != nil {
 		return err
 	}
-	return bind(plan, u.t.d.cfg.User)
+	return bind(plan, userOf(u.r))
 }
 
 // releaseUnused releases the host resources that the VM no longer uses.
@@ -78,7 +78,7 @@ func (u *updater) releaseUnused() error {
 			removed = append(removed, b)
 		}
 	}
-	if err := unbind(removed, u.t.d.cfg.User); err != nil {
+	if err := unbind(removed); err != nil {
 		return unavailable("releasing unused devices", err)
 	}
 	if len(unused)+len(removed) == 0 {

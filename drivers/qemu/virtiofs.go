@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -39,8 +40,15 @@ shift 2; exec "$@"`
 
 // startVirtiofs starts a virtiofsd for each mount, in the VM's cgroup. Each confines itself to its directory,
 // and exits when QEMU disconnects.
-func (d *Driver) startVirtiofs(ctx context.Context, t *drivers.Task, m *machine.Machine, group *cgroup.Group) error {
+func (d *Driver) startVirtiofs(ctx context.Context, t *drivers.Task, m *machine.Machine, group *cgroup.Group, user hostUser) (err error) {
 	dir := stateDir(t.Dirs.State)
+	var mapper *stage.Stage
+	if len(m.MountTags) > 0 && !user.isRoot() {
+		if mapper, err = newMapper(dir, group); err != nil {
+			return problem.New(problem.Unavailable, "volume_mount", "preparing virtiofsd to run without root: %w", err).
+				WithRemedy("allow user namespaces on the node%s", orRoot)
+		}
+	}
 	for i, tag := range m.MountTags {
 		at := slices.IndexFunc(t.Mounts, func(m drivers.Mount) bool { return m.Shared && berthv1.MountTag(m.Destination) == tag })
 		if at < 0 {
@@ -50,16 +58,23 @@ func (d *Driver) startVirtiofs(ctx context.Context, t *drivers.Task, m *machine.
 		if info, err := os.Stat(mount.Source); err != nil || !info.IsDir() {
 			return problem.New(problem.Invalid, "volume_mount", "the source of %s is not a directory", mount.Destination)
 		}
+		program := []string{d.host.get(ctx).Virtiofsd}
+		if mapper != nil {
+			if mount.Source, err = mapMount(ctx, mapper, mount); err != nil {
+				return err
+			}
+			program = append([]string{"nsenter", "--user=" + mapper.Users.Path}, program...)
+		}
 		_ = os.Remove(dir.path(machine.MountSocket(i))) // left by an earlier boot
 		listener, err := listenIn(string(dir), machine.MountSocket(i))
 		if err != nil {
 			return unavailable("creating the socket of virtiofsd", err)
 		}
-		_, err = start(dir, group, []*os.File{listener}, 0, "unshare", []string{
-			"--mount", "/bin/sh", "-c", virtiofsScript, "sh", mount.Source, accessOption(mount), d.host.get(ctx).Virtiofsd,
+		_, err = start(dir, group, []*os.File{listener}, 0, "unshare", slices.Concat(
+			[]string{"--mount", "/bin/sh", "-c", virtiofsScript, "sh", mount.Source, accessOption(mount)}, program,
 			// Both implementations accept these options.
-			"--fd=3", "--rlimit-nofile=0", "-o", "source=" + mount.Source, "-o", "cache=auto", "-o", "modcaps=-mknod", "-o", "log_level=err",
-		})
+			[]string{"--fd=3", "--rlimit-nofile=0", "-o", "source=" + mount.Source, "-o", "cache=auto", "-o", "modcaps=-mknod", "-o", "log_level=err"},
+		))
 		if listener.Close(); err != nil {
 			return unavailable("starting virtiofsd", err)
 		}

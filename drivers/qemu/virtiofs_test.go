@@ -2,8 +2,10 @@ package qemu_test
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/berthd/berth/drivers"
@@ -15,6 +17,18 @@ import (
 
 func TestVirtiofs(t *testing.T) {
 	suite.Full(t)
+	t.Run("mapped by the kernel", func(t *testing.T) { testVirtiofs(t, t.TempDir()) })
+	t.Run("mapped by bindfs", func(t *testing.T) { // as on NFS, the kernel cannot map the owners of this FUSE mount
+		dir := t.TempDir()
+		if out, err := exec.Command("bindfs", t.TempDir(), dir).CombinedOutput(); err != nil {
+			t.Skipf("needs bindfs: %v: %s", err, out)
+		}
+		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
+		testVirtiofs(t, dir)
+	})
+}
+
+func testVirtiofs(t *testing.T, out string) {
 	f := setUp(t)
 	f.g = f.g.WithFullKernel(t, "virtio_pci", "virtiofs")
 	cfg := qemutest.Config(f.g, parent, f.images)
@@ -25,11 +39,11 @@ func TestVirtiofs(t *testing.T) {
 	}
 	restartAgent()
 
-	out, in := t.TempDir(), t.TempDir()
+	in := t.TempDir()
 	f.must(os.WriteFile(in+"/dataset", []byte("samples\n"), 0o600))
 	task := f.task(qemutest.Machine(f.g,
 		"mkdir /out /in; mount -t virtiofs mnt-out /out; mount -t virtiofs in /in",
-		"cp /in/dataset /out/copy; touch /in/new; mknod /out/zero c 1 5; echo copied",
+		"cp /in/dataset /out/copy; touch /in/new; mknod /out/zero c 1 5; touch /out/owned; chown 1500000000:1000 /out/owned; echo copied",
 		"until [ -e /out/again ]; do sleep 0.2; done; echo later >/out/later; echo finished"))
 	task.Resources.MemoryMib = 160
 	task.Mounts = []drivers.Mount{
@@ -40,6 +54,15 @@ func TestVirtiofs(t *testing.T) {
 	f.awaitConsole(task, "copied\r\n")
 	if text, err := os.ReadFile(out + "/copy"); string(text) != "samples\n" {
 		t.Errorf("the guest wrote %q: %v", text, err)
+	}
+	for name, want := range map[string][2]uint32{"copy": {0, 0}, "owned": {1500000000, 1000}} {
+		var st syscall.Stat_t
+		if f.must(syscall.Stat(filepath.Join(out, name), &st)); [2]uint32{st.Uid, st.Gid} != want {
+			t.Errorf("%s belongs to %d:%d on the volume", name, st.Uid, st.Gid)
+		}
+	}
+	if users := f.usersOf(h.PID); users["virtiofsd"] == 0 {
+		t.Errorf("the VM's processes have the users %v", users)
 	}
 	for _, refused := range []string{in + "/new", out + "/zero"} {
 		if _, err := os.Lstat(refused); err == nil {

@@ -74,7 +74,7 @@ func readStateFiles(dir string, names ...string) (stateFiles, error) {
 			if !isStateFile(path) {
 				continue
 			}
-			b, err := os.ReadFile(filepath.Join(dir, path))
+			b, err := readRegular(filepath.Join(dir, path))
 			if err == nil {
 				files[path] = b
 			} else if !errors.Is(err, fs.ErrNotExist) {
@@ -102,7 +102,7 @@ func (f stateFiles) install(dir string) error {
 	}
 	for name, content := range f {
 		path := filepath.Join(dir, name)
-		old, err := os.ReadFile(path)
+		old, err := readRegular(path)
 		switch {
 		case err == nil && bytes.Equal(old, content):
 			continue

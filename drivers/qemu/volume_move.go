@@ -39,6 +39,9 @@ func (d *Driver) MirrorVolume(ctx context.Context, id string, to drivers.Volume)
 		if current.ID == backend.Volume.ID {
 			return nil
 		}
+		if err := t.checkIOThreads(ctx, u.r); err != nil {
+			return err
+		}
 		job = backend.Volume.Node()
 		return startMirror(ctx, mon, current, backend)
 	})

@@ -12,7 +12,6 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/drivertest"
-	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qmp"
@@ -76,13 +75,6 @@ func (f *fixture) wantPatterns(v drivers.Volume, patterns map[int]int) {
 	}
 }
 
-func (f *fixture) dropPrivileges() {
-	f.d.Close()
-	cfg := qemutest.Config(f.g, parent, f.images)
-	cfg.User = "nobody"
-	f.d = qemu.New(cfg)
-}
-
 func volumeDisk(name string) block { return block{"name": name, "volume": name} }
 
 // A blank root volume gets the image, and keeps its content afterwards. Operations on the VM's own
@@ -117,7 +109,6 @@ func TestRootVolume(t *testing.T) {
 func TestVolumeMove(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	f.dropPrivileges()
 	task := f.task(f.haltedVM())
 	h := f.start(task)
 	from, cancelled, to := f.encryptedVolume("data", 4), f.fileVolume("data", 8), f.encryptedVolume("data", 8)
@@ -144,7 +135,6 @@ func TestVolumeMove(t *testing.T) {
 	f.must(f.d.MirrorVolume(f.ctx(), task.ID, to))
 	f.writeAsGuest(task, "data", 1<<20, 3)
 	f.wantPatterns(to, map[int]int{1 << 20: 3})
-	f.dropPrivileges() // an agent restart
 	f.must(f.d.Recover(f.ctx(), task, h))
 	f.must(f.d.SwitchVolume(f.ctx(), task.ID, to))
 	f.must(f.d.SwitchVolume(f.ctx(), task.ID, to))

@@ -41,9 +41,7 @@ func (p tenantPort) addLink(ns netns.Namespace) error {
 	attrs.Name = p.Device
 	if ns == "" {
 		tap := &netlink.Tuntap{LinkAttrs: attrs, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR}
-		if p.MultiQueue {
-			tap.Flags |= netlink.TUNTAP_MULTI_QUEUE
-		}
+		tap.Flags |= netlink.TUNTAP_MULTI_QUEUE // only the driver knows the VM's hardware, and so its number of queues
 		err := netlink.LinkAdd(tap)
 		for _, f := range tap.Fds {
 			_ = f.Close() // the tap is persistent, and QEMU reopens it

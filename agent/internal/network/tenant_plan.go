@@ -42,7 +42,6 @@ type tenantPort struct {
 	Device string `json:"device"`
 	// Index is N in the name ethN of the veth pair's other end.
 	Index      int            `json:"index"`
-	MultiQueue bool           `json:"multi_queue,omitempty"`
 	MAC        string         `json:"mac"`
 	MTU        uint32         `json:"mtu"`
 	Addresses  []netip.Prefix `json:"addresses"`
@@ -90,13 +89,16 @@ func portOf(t *hook.Task, g *berthv1.AttachmentGrant) (tenantPort, error) {
 	if _, err := net.ParseMAC(p.MAC); err != nil || p.Port == "" || len(p.Addresses) == 0 || len(p.Addresses) != len(g.GetAddresses()) {
 		return p, problem.New(problem.Invalid, "", "the grant for network %q has an invalid port, MAC address or IP address", p.Network)
 	}
+	multiQueue := false // the taps of earlier releases had one queue, unless the config asked for more
 	if t.Spec.HasNetworkStack() {
 		vm := &berthv1.QemuConfig{}
 		_ = config.Decode(t.Resolved.Config, vm) // the driver reports an invalid config
-		p.MultiQueue = len(vm.GetNics()) == 0 && new(berthv1.QemuNic).MultiQueue(vm.GetHardwareVersion()) ||
-			slices.ContainsFunc(vm.GetNics(), func(n *berthv1.QemuNic) bool { return n.GetNetwork() == p.Network && n.MultiQueue(vm.GetHardwareVersion()) })
+		multiQueue = len(vm.GetNics()) == 0 && new(berthv1.QemuNic).MultiQueue(vm.GetHardwareVersion()) ||
+			slices.ContainsFunc(vm.GetNics(), func(n *berthv1.QemuNic) bool {
+				return n.GetNetwork() == p.Network && n.MultiQueue(vm.GetHardwareVersion())
+			})
 	}
-	p.Device = deviceName(PortPrefix, t.ID, p.Port, p.MAC, p.Addresses, p.MultiQueue)
+	p.Device = deviceName(PortPrefix, t.ID, p.Port, p.MAC, p.Addresses, multiQueue)
 	return p, nil
 }
 

@@ -1,5 +1,5 @@
-// Package stage prepares the mounts of a container in a user namespace. Each is ID-mapped, so files keep
-// the owners that they have on disk. The runtime gets plain bind mounts, and needs no support for ID mapping.
+// Package stage prepares the mounts of a container or a virtiofsd in a user namespace. Each is ID-mapped, so files
+// keep the owners that they have on disk. The runtime gets plain bind mounts, and needs no support for ID mapping.
 //
 // A stage is a tmpfs below /run, because the namespace's root must be able to reach it. One unmount
 // removes it with everything on it, so no file of a volume can be deleted by mistake.

@@ -69,7 +69,7 @@ func New(cfg Config) (*Store, error) {
 	}
 	err := os.RemoveAll(s.path("temp"))
 	for _, dir := range []string{"temp", "refs", "bases"} {
-		err = errors.Join(err, os.MkdirAll(s.path(dir), 0o711))
+		err = errors.Join(err, os.MkdirAll(s.path(dir), 0o700), os.Chmod(s.path(dir), 0o700)) // earlier releases let any user in
 	}
 	if err != nil {
 		return nil, fmt.Errorf("opening the image store: %w", err)

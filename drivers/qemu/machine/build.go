@@ -42,7 +42,6 @@ func Build(in Input) (*Machine, error) {
 	if err := b.write(c, devices); err != nil {
 		return nil, err
 	}
-	b.out.AdaptTo(&in.Host)
 	return &b.out, b.err
 }
 
@@ -96,7 +95,7 @@ func (b *builder) base(c *cpus) {
 	}
 	b.flag("msg", "timestamp=on")
 	b.flag("boot", "strict=on")
-	b.sandbox()
+	b.flag("sandbox", "on", "obsolete=deny", denyUserChange, "spawn=deny", "resourcecontrol=deny")
 	b.flag("machine", b.machineOptions(c)...)
 	if b.choice.Accel == "tcg" {
 		b.flag("accel", "tcg", fmt.Sprintf("tb-size=%d", b.in.Config.TranslationMiB()))
@@ -115,17 +114,6 @@ func (b *builder) base(c *cpus) {
 	if !b.board.microvm() {
 		b.flag("smbios", "type=1", "manufacturer=Berth", "product=Virtual machine", "serial="+b.in.UUID)
 	}
-}
-
-// sandbox enables QEMU's seccomp filter. The filter must allow changing the user if QEMU is to
-// drop its privileges.
-func (b *builder) sandbox() {
-	privileges := "deny"
-	if b.in.RunAs != "" {
-		privileges = "allow"
-		b.flag("runas", b.in.RunAs)
-	}
-	b.flag("sandbox", "on", "obsolete=deny", "elevateprivileges="+privileges, "spawn=deny", "resourcecontrol=deny")
 }
 
 func (b *builder) machineOptions(c *cpus) []string {

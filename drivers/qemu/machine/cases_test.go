@@ -147,7 +147,6 @@ var cases = map[string]change{
 	"display":           func(in *Input) { in.Config.Display = "std" },
 	"watchdog":          func(in *Input) { in.Config.Watchdog = "reset" },
 	"watchdog-poweroff": func(in *Input) { in.Config.Watchdog = "poweroff" },
-	"runas":             func(in *Input) { in.RunAs = "65534:65534" },
 	"odd-names": func(in *Input) {
 		in.Name = `a,b="c" ,,d`
 		in.Disks[0].Path = `odd, file="x",readonly=on {}.img`

@@ -17,7 +17,6 @@ import (
 var (
 	namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
 	cpuPattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+,=:-]*$`)
-	userPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._:-]*$`)
 	uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 	pciPattern  = regexp.MustCompile(`^[0-9a-f]{4,8}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]$`)
 )
@@ -29,9 +28,6 @@ func check(in *Input) error {
 	}
 	if !uuidPattern.MatchString(in.UUID) {
 		return problem.New(problem.Internal, "", "invalid UUID %q", in.UUID)
-	}
-	if in.RunAs != "" && !userPattern.MatchString(in.RunAs) {
-		return problem.New(problem.Internal, "", "invalid user %q", in.RunAs)
 	}
 	if model := in.Config.GetCpu().GetModel(); model != "" && (!cpuPattern.MatchString(model) || model == "help") {
 		return invalid("cpu.model", "invalid CPU model %q", model).WithRemedy(`use QEMU's syntax, such as "EPYC-v4,+svm"`)

@@ -129,10 +129,13 @@ func (b *builder) iothread(p props, i int) props {
 	return p.with("iothread", b.out.IOThreads[i%n])
 }
 
-// iothreads emits the I/O threads. There is none by default, because QEMU 7.2 aborts when a backup closes the NBD
-// export of a disk in an I/O thread.
+// iothreads emits the I/O threads. A microvm has none by default, because emulated virtio-mmio cannot use one.
 func (b *builder) iothreads() {
-	for i := range int(b.in.Config.GetIoThreads()) {
+	n := b.in.Config.GetIoThreads()
+	if n == 0 && b.in.Hardware.Modern() && !b.board.microvm() {
+		n = 1
+	}
+	for i := range n {
 		id := fmt.Sprintf("io%d", i)
 		b.out.IOThreads = append(b.out.IOThreads, id)
 		b.object(props{{"qom-type", "iothread"}, {"id", id}})

@@ -14,6 +14,7 @@ type Hardware struct {
 	Version      uint32 `json:"version,omitempty"`
 	Type         string `json:"type,omitempty"`
 	GenerationID string `json:"generation_id,omitempty"`
+	RewindTimeMs int64  `json:"rewind_time_ms,omitempty"`
 	Accel        string `json:"accel,omitempty"`
 }
 

@@ -47,20 +47,20 @@ func TestRebaseEqualsBuild(t *testing.T) {
 	}
 }
 
-func TestTenantQueuesMatchTheTap(t *testing.T) {
+func TestTenantQueuesFollowTheHardware(t *testing.T) {
 	for _, c := range []struct {
 		version, vcpus uint32
 		model          string
 		want           int
 	}{{0, 4, "virtio", 1}, {2, 1, "virtio", 2}, {2, 4, "virtio", 4}, {2, 16, "virtio", 8}, {2, 4, "e1000e", 1}} {
 		in := plain()
-		in.Config.HardwareVersion, in.Config.Cpu = c.version, &berthv1.QemuCpu{Count: c.vcpus}
+		in.Hardware.Version, in.Config.Cpu = c.version, &berthv1.QemuCpu{Count: c.vcpus}
 		in.Nics[0].Tap, in.Nics[0].Config.Mode, in.Nics[0].Config.Model = "tap0", ModeTenant, c.model
 		m, err := Build(*in)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := m.Queues("default"); got != c.want || got > 1 != in.Nics[0].Config.MultiQueue(c.version) {
+		if got := m.Queues("default"); got != c.want {
 			t.Errorf("%+v: %d queues", c, got)
 		}
 	}

@@ -40,9 +40,6 @@ type Input struct {
 	Ports []*berthv1.PortGrant
 	// Devices are the granted devices, in the grant's order.
 	Devices []Device
-	// RunAs is the user ("name" or "uid:gid") that QEMU switches to after opening its files. If it
-	// is empty, QEMU keeps the caller's user.
-	RunAs string
 }
 
 // Host describes the capabilities of the host's QEMU installation.

@@ -41,8 +41,8 @@ func (b *builder) nics(c *cpus) error {
 			queues = queuesOf(n.Config, c.count)
 			err = b.tap(n, id, i, queues)
 		case ModeTenant:
-			if n.Config.MultiQueue(b.in.Config.GetHardwareVersion()) { // QEMU opens a multi-queue tap only for several queues
-				queues = queuesOf(n.Config, max(c.count, 2))
+			if n.Config.MultiQueue(b.in.Hardware.Version) {
+				queues = queuesOf(n.Config, max(c.count, 2)) // a vCPU may be added
 			}
 			b.part.Tap, b.part.NoOffloads = n.Tap, n.NoOffloads
 			err = b.tap(n, id, i, queues)

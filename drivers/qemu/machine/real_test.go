@@ -24,8 +24,6 @@ func skipReason(t *testing.T, name string, in *Input, m *Machine) string {
 		return "needs passthrough devices"
 	case len(in.Nics) > 0 && len(in.Nics[0].TapFDs) > 0:
 		return "needs vhost"
-	case in.RunAs != "" && os.Geteuid() != 0:
-		return "needs root to switch users"
 	}
 	if in.Config.GetTpm() {
 		if _, err := exec.LookPath("swtpm"); err != nil {

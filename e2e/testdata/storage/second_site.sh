@@ -34,6 +34,9 @@ follow() {
 	alloc=$(output_of prints '^[0-9a-f-]{36}$' "$1" vm status -t '{{.alloc_id}}' "$2")
 	until_true grep -q acknowledged "$LAB/${hosts[$1]}/agent/allocs/$alloc/logs" -r
 	ln -f "$LAB/${hosts[$1]}/agent/allocs/$alloc"/logs/vm-*.stdout.0 "$LAB/$3"
+	# Each call follows a copy, a switchover or a failover, so no generation ID may repeat.
+	output_of prints '^[0-9a-f-]{36}$' "$1" vm status -t '{{.hardware.generation_id}}' "$2" >>"$LAB/generations"
+	[ -z "$(sort "$LAB/generations" | uniq -d)" ] || fail "$3 has the generation ID of an earlier VM"
 }
 # lines NAME WORD prints the records that a console has as "WORD NUMBER WRITER".
 lines() { tr -d '\r' <"$LAB/$1" | awk -v word="$2" '$1 == word && NF == 3 && length($3) == 8 { print $2, $3 }'; }

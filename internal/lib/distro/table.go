@@ -77,6 +77,7 @@ const (
 	CephMirror
 	Catatonit
 	Bindfs
+	VirtiofsBindfs
 )
 
 // The repositories that a default installation may lack.
@@ -119,26 +120,27 @@ var table = [...]row{
 	OVNHost:     {Networks, Agent, "", "ovn-host openvswitch-switch logrotate", "", "/usr/bin/ovn-controller /usr/sbin/ovs-vswitchd logrotate", nfvSIG},
 	Filesystems: {Storage, Agent, "", "xfsprogs e2fsprogs util-linux", "", "xfsprogs e2fsprogs util-linux", ""},
 	// qemu-storage-daemon is in qemu-system-common on Debian 12, and in qemu-utils on Debian 13.
-	StorageDaemon: {Storage, Agent, "", "qemu-utils qemu-system-common", "", "qemu-img", ""},
-	Cryptsetup:    {Storage, Agent, "", "cryptsetup-bin", "", "cryptsetup", ""},
-	Restic:        {Storage, Agent | Server, "", "restic", universe, "restic", epel},
-	Ceph:          {Storage, Agent, "", "ceph-common qemu-block-extra", "", "ceph-common qemu-kvm-block-rbd", cephRepo},
-	HAProxy:       {LoadBalancers, Agent, "", "haproxy", "", "haproxy", ""},
-	GoBGP:         {Sites, Agent, "", "gobgpd", universe, "", ""},
-	StrongSwan:    {Sites, Agent, "", "charon-systemd libcharon-extra-plugins libstrongswan-standard-plugins", universe, "strongswan strongswan-libipsec", epel},
-	Tayga:         {Sites, Agent, "", "tayga", universe, "tayga", epel},
-	Git:           {"", Agent, "", "git", "", "git-core", ""},
-	LXCFS:         {"", Agent, "", "lxcfs", universe, "lxcfs", epel},
-	ISCSI:         {SAN, Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
-	Multipath:     {SAN, Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
-	Busybox:       {"", Agent, "", "busybox-static", "", "busybox", epel},
-	CephDaemons:   {CephHost, Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
-	CephGateway:   {CephHost, Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
-	CephMDS:       {CephHost, Agent, "", "ceph-mds", "", "ceph-mds", cephRepo},
-	CephFUSE:      {Storage, Agent, "", "ceph-fuse", universe, "ceph-fuse", cephRepo},
-	Virtiofsd:     {VMs, Agent, "", "virtiofsd", universe, "virtiofsd", ""},
-	SharedLVM:     {SAN, Agent, "", "sanlock lvm2 lvm2-lockd", universe, "sanlock lvm2 lvm2-lockd", ""},
-	CephMirror:    {"", Agent, "", "rbd-mirror", "", "rbd-mirror", cephRepo},
+	StorageDaemon:  {Storage, Agent, "", "qemu-utils qemu-system-common", "", "qemu-img", ""},
+	Cryptsetup:     {Storage, Agent, "", "cryptsetup-bin", "", "cryptsetup", ""},
+	Restic:         {Storage, Agent | Server, "", "restic", universe, "restic", epel},
+	Ceph:           {Storage, Agent, "", "ceph-common qemu-block-extra", "", "ceph-common qemu-kvm-block-rbd", cephRepo},
+	HAProxy:        {LoadBalancers, Agent, "", "haproxy", "", "haproxy", ""},
+	GoBGP:          {Sites, Agent, "", "gobgpd", universe, "", ""},
+	StrongSwan:     {Sites, Agent, "", "charon-systemd libcharon-extra-plugins libstrongswan-standard-plugins", universe, "strongswan strongswan-libipsec", epel},
+	Tayga:          {Sites, Agent, "", "tayga", universe, "tayga", epel},
+	Git:            {"", Agent, "", "git", "", "git-core", ""},
+	LXCFS:          {"", Agent, "", "lxcfs", universe, "lxcfs", epel},
+	ISCSI:          {SAN, Agent, "", "open-iscsi", "", "iscsi-initiator-utils", ""},
+	Multipath:      {SAN, Agent, "", "multipath-tools", "", "device-mapper-multipath", ""},
+	Busybox:        {"", Agent, "", "busybox-static", "", "busybox", epel},
+	CephDaemons:    {CephHost, Agent, "", "ceph-mon ceph-mgr ceph-osd ceph-common", "", "ceph-mon ceph-mgr ceph-osd ceph-common", cephRepo},
+	CephGateway:    {CephHost, Agent, "", "radosgw", "", "ceph-radosgw", cephRepo},
+	CephMDS:        {CephHost, Agent, "", "ceph-mds", "", "ceph-mds", cephRepo},
+	CephFUSE:       {Storage, Agent, "", "ceph-fuse", universe, "ceph-fuse", cephRepo},
+	Virtiofsd:      {VMs, Agent, "", "virtiofsd", universe, "virtiofsd", ""},
+	VirtiofsBindfs: {VMs, Agent, "", "bindfs", universe, "bindfs", epel},
+	SharedLVM:      {SAN, Agent, "", "sanlock lvm2 lvm2-lockd", universe, "sanlock lvm2 lvm2-lockd", ""},
+	CephMirror:     {"", Agent, "", "rbd-mirror", "", "rbd-mirror", cephRepo},
 }
 
 // Source describes where a release gets a component.

@@ -41,6 +41,9 @@ const BestEffort = "best_effort"
 // KVM names the check that a node fails if it would have to emulate a VM, and may not.
 const KVM = "kvm"
 
+// VMUser names the check that a node fails if a VM could run there only as root.
+const VMUser = "vm_user"
+
 // VMHardware names the check that a node fails if it cannot provide the hardware that a VM has or asks for.
 const VMHardware = "vm_hardware"
 
@@ -185,6 +188,8 @@ func remedy(check Check, b blockedNodes) string {
 			return fmt.Sprintf("ask an operator to enable user namespaces on %s (%s; berth node status %s shows the cause), or to set host_users = true in the namespace's limits",
 				b.first, wouldFit, b.first)
 		}
+	case VMUser:
+		return fmt.Sprintf("ask the operator of %s (%s: %s)", b.first, wouldFit, check.Detail)
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s)", b.first, wouldFit)
 	case "taint":

@@ -76,6 +76,9 @@ func addNode(r *feature.Report, n *berthv1.Node) {
 	if h := n.VMHost(); h.LacksKVM() {
 		add(feature.Problem{Check: "kvm", Summary: "cannot run VMs, because KVM does not work", Cause: h.GetKvmProblem(), Critical: true, NextStep: h.Remedy()})
 	}
+	if why := n.VMHost().GetUserProblem(); why != "" {
+		add(feature.Problem{Check: "vm-user", Summary: "cannot run VMs without root", Cause: why, Critical: true})
+	}
 	devices := n.GetHardware().GetDevices()
 	if i := slices.IndexFunc(devices, func(d *berthv1.Device) bool { return !d.GetHealthy() }); i >= 0 {
 		add(feature.Problem{Check: "devices", Summary: "has an unhealthy device", Cause: fmt.Sprintf("%s %s: %s", devices[i].GetKind(), devices[i].GetId(), devices[i].GetHealthReason())})

@@ -2,6 +2,7 @@ package vm
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/berthd/berth/internal/vm/vmkind"
@@ -46,4 +47,20 @@ func judgeImport(r *feature.Report, progress *berthv1.VMImportProgress, p *featu
 	}
 	p.Since = progress.GetUpdateTime().AsTime()
 	p.Settling = r.Within(p.Since, limit) || r.Leading < limit
+}
+
+// findRootVMs reports the VMs whose agents have found that an earlier release started them as root.
+func findRootVMs(r *feature.Report) {
+	for _, g := range r.LiveGroups() {
+		if !slices.ContainsFunc(g.Group.GetTasks(), (*berthv1.Task).HasVirtualCPUs) {
+			continue
+		}
+		for a := range g.Allocs() {
+			if slices.ContainsFunc(a.Alloc().GetTasks(), func(t *berthv1.TaskState) bool { return t.GetHardware().GetStartedAsRoot() }) {
+				r.Add(g.Problem("vm-root", "runs a VM's QEMU or its helpers as the node's root", "an earlier release started it; a live migration also corrects that",
+					feature.Command("alloc restart", a.Namespace(), a.ID().String())))
+				break
+			}
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestImportHealth(t *testing.T) {
@@ -29,5 +31,22 @@ func TestImportHealth(t *testing.T) {
 		if p.Settling != (c.want == "") || !strings.Contains(p.Summary, c.want) {
 			t.Errorf("%+v: got %+v", c, p)
 		}
+	}
+}
+
+func TestVMsThatRunAsRoot(t *testing.T) {
+	store := state.New()
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		for i, name := range []string{"old", "new"} {
+			tx.PutJob(&berthv1.Job{Namespace: "shop", Name: name, Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "vm", Driver: driver}}}}})
+			tx.PutAlloc(&berthv1.Alloc{
+				Id: fmt.Sprintf("00000000-0000-4000-8000-%012d", i), Namespace: "shop", Job: name, Group: "g", NodeId: "n",
+				Tasks: []*berthv1.TaskState{{Task: "vm", Hardware: &berthv1.VMHardware{StartedAsRoot: name == "old"}}},
+			})
+		}
+	})
+	r := &feature.Report{View: store.View()}
+	if findRootVMs(r); len(r.Problems) != 1 || r.Problems[0].NextStep != "berth alloc restart -n shop 00000000-0000-4000-8000-000000000000" {
+		t.Errorf("got %+v", r.Problems)
 	}
 }

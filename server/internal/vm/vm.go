@@ -58,7 +58,7 @@ type service struct {
 func Feature(h *feature.Host, c Config) feature.Feature {
 	s := &service{Host: h, Config: c}
 	return feature.Feature{
-		Health: feature.HealthSource{Kinds: []string{vmkind.VM.Name}, Find: s.health},
+		Health: feature.HealthSource{Kinds: []string{vmkind.VM.Name}, Find: s.health, OldDefaults: []func(*feature.Report){findRootVMs}},
 
 		Permissions: permissions,
 		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },

@@ -277,6 +277,15 @@ func (a *attachment) opened(c Claim) (Opened, error) {
 		Name: c.Label, Blank: c.Fill && v.state.GetBlank(),
 		ID: v.access.GetPool().GetName() + "/" + v.image.ID, Blockdev: string(blockdev), Secrets: secrets, SizeMiB: uint64(v.bytes() >> 20),
 		Shared: v.backend.Capabilities().Shared, ReadOnly: c.Access == berthv1.AccessReadOnly, Thick: v.image.Thick,
-		IOPS: v.spec.GetIops(), BandwidthMiB: v.spec.GetBandwidthMib(),
+		IOPS: v.spec.GetIops(), BandwidthMiB: v.spec.GetBandwidthMib(), RewindTimeMs: rewindTimeMs(v.access.GetVolume()),
 	}}, err
+}
+
+// rewindTimeMs returns drivers.Volume.RewindTimeMs. A restored or cloned volume may take the place of a newer one.
+func rewindTimeMs(v *berthv1.Volume) int64 {
+	at := v.GetState().GetRevertTime()
+	if at == nil && v.GetSpec().GetRestore()+v.GetSpec().GetClone() != "" {
+		at = v.GetCreateTime()
+	}
+	return at.AsTime().UnixMilli()
 }

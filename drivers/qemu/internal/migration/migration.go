@@ -79,21 +79,19 @@ func ExtraNode(i int) string { return objectID + "-extra" + strconv.Itoa(i) }
 //go:embed dh-params.pem
 var dhParams []byte
 
-// addKey creates the TLS credentials for the "server" or "client" end. The key file is stored
-// under vmDir, where QEMU can read it after dropping privileges, until Reset.
-func addKey(ctx context.Context, mon *qmp.Monitor, vmDir, key, end string) error {
-	dir := filepath.Join(vmDir, objectID)
-	err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o711))
-	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "keys.psk"), []byte("berth:"+key+"\n"), 0o644)
-	}
-	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "dh-params.pem"), dhParams, 0o644)
+// addKey creates the TLS credentials for the "server" or "client" end. The key file is stored until Reset in
+// workDir, QEMU's working directory. Only root can enter the parents of that, so no other VM's user can read it.
+func addKey(ctx context.Context, mon *qmp.Monitor, workDir, key, end string) error {
+	dir := filepath.Join(workDir, objectID)
+	err := errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o711), os.Chmod(dir, 0o711), os.Chmod(workDir, 0o711))
+	for name, content := range map[string][]byte{"keys.psk": []byte("berth:" + key + "\n"), "dh-params.pem": dhParams} {
+		path := filepath.Join(dir, name)
+		err = errors.Join(err, os.WriteFile(path, content, 0o644), os.Chmod(path, 0o644)) // override the umask
 	}
 	if err != nil {
 		return unavailable("writing the migration key", err)
 	}
-	creds := map[string]any{"qom-type": "tls-creds-psk", "id": objectID, "dir": dir, "endpoint": end}
+	creds := map[string]any{"qom-type": "tls-creds-psk", "id": objectID, "dir": objectID, "endpoint": end}
 	if end == "client" {
 		creds["username"] = "berth"
 	}
@@ -123,7 +121,7 @@ func transport(postCopy bool) string {
 
 // Reset restores QEMU's migration settings, which a later suspend also uses, and removes the
 // credentials. It is idempotent.
-func Reset(ctx context.Context, mon *qmp.Monitor, vmDir string) error {
+func Reset(ctx context.Context, mon *qmp.Monitor, workDir string) error {
 	var set []map[string]any
 	for _, c := range []string{"pause-before-switchover", "auto-converge", "late-block-activate", "return-path", "multifd", "postcopy-ram"} {
 		set = append(set, map[string]any{"capability": c, "state": false})
@@ -131,7 +129,7 @@ func Reset(ctx context.Context, mon *qmp.Monitor, vmDir string) error {
 	err := mon.Run(ctx, "migrate-set-capabilities", map[string]any{"capabilities": set}, nil)
 	err = errors.Join(err, mon.Run(ctx, "migrate-set-parameters", map[string]any{"tls-creds": ""}, nil))
 	_ = mon.Run(ctx, "object-del", map[string]string{"id": objectID}, nil) // the object may not exist
-	return errors.Join(err, os.RemoveAll(filepath.Join(vmDir, objectID)))
+	return errors.Join(err, os.RemoveAll(filepath.Join(workDir, objectID)))
 }
 
 func unavailable(operation string, err error) error {

@@ -16,7 +16,7 @@ import (
 // Receiver makes a QEMU that was started with "-incoming defer" accept a VM.
 type Receiver struct {
 	Monitor *qmp.Monitor
-	// Dir is the VM's directory, where the key file is written.
+	// Dir is QEMU's working directory, where the key file is written.
 	Dir   string
 	Disks []Disk
 	Ports PortRange

@@ -17,7 +17,7 @@ import (
 // Sender copies a running VM to the destination.
 type Sender struct {
 	Monitor *qmp.Monitor
-	// Dir is the VM's directory, where the key file is written.
+	// Dir is QEMU's working directory, where the key file is written.
 	Dir   string
 	To    *Offer
 	Disks []Disk

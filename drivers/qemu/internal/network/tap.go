@@ -169,7 +169,15 @@ func RemoveLinks(names []string) error {
 }
 
 // OpenTap opens a queue of an existing tap.
-func OpenTap(name string, multiQueue bool) (*os.File, error) {
+func OpenTap(name string) (*os.File, error) {
+	f, err := openTap(name, true)
+	if errors.Is(err, unix.EINVAL) { // the flag must be the one that the tap was created with
+		return openTap(name, false)
+	}
+	return f, err
+}
+
+func openTap(name string, multiQueue bool) (*os.File, error) {
 	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
 		return nil, err

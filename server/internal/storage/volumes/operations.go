@@ -77,6 +77,9 @@ func (m *Manager) begin(ctx context.Context, v *berthv1.Volume, op *berthv1.Volu
 			s.Name = s.GetId()
 		}
 		next.State.Operation = proto.CloneOf(op)
+		if op.GetAction() == berthv1.VolumeOperation_revert && view.FeatureLevel() >= berthv1.VMHardwareLevel {
+			next.State.RevertTime = timestamppb.Now()
+		}
 		if op.GetScheduled() && op.GetAction() == berthv1.VolumeOperation_snapshot {
 			next.State.SnapshotTime = timestamppb.Now()
 		}

@@ -7,9 +7,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/drivers/logs"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Hook creates directories.
@@ -26,6 +28,9 @@ func (Hook) Setup(_ context.Context, t *hook.Task) (hook.Result, error) {
 	allocMode := fs.FileMode(0o755)
 	if t.Group.GetUserNamespace() { // a setuid file of the containers' root belongs to the node's root
 		allocMode = 0o700
+	}
+	if !slices.ContainsFunc(t.Group.GetTasks(), func(task *berthv1.Task) bool { return !task.HasVirtualCPUs() }) {
+		allocMode = 0o700 // QEMU opens nothing here once it has left root, and other VMs' users must not
 	}
 	for _, dir := range []struct {
 		path string

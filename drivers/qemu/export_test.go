@@ -1,0 +1,15 @@
+package qemu
+
+import "context"
+
+// AssumeQEMU makes the driver take the host's QEMU for another version.
+func (d *Driver) AssumeQEMU(ctx context.Context, version string) {
+	d.host.get(ctx)
+	d.host.mu.Lock()
+	defer d.host.mu.Unlock()
+	for path, p := range d.host.programs {
+		p.version = version
+		d.host.programs[path] = p
+	}
+	d.host.host = nil
+}
