@@ -10,7 +10,7 @@ for step in fill revert restore_elsewhere lose_member lose_all interrupt_restore
 done
 
 install() {
-	show berth pack install "$2" "$1" -set min=1 -set max=1 -set size=64MiB "${values[@]}" "${@:3}"
+	show berth pack install "$2" "$1" -set min=1 -set max=1 -set size=64MiB -set tls=false "${values[@]}" "${@:3}"
 	secret "$1/password" >"$LAB/$1.password"
 	start_client "$1"
 }
@@ -29,12 +29,12 @@ step_isolate() {
 }
 
 step_certificate() {
-	show berth pack upgrade db -set tls=true -set host=db.example
+	show berth pack upgrade db -unset tls -set host=db.example
 	berth certificate ca >"$LAB/ca.pem"
 	until_true handshake "$LAB/ca.pem" db.example
 	create_certificates
 	berth var put tls/db cert=@"$LAB/own.pem" key=@"$LAB/own.key"
-	show berth pack upgrade db -unset tls -set tls_certificate=tls/db
+	show berth pack upgrade db -set tls=false -set tls_certificate=tls/db
 	until_true handshake "$LAB/own.pem" db.example
 	note 'A renewed certificate is served'
 	berth var put tls/db cert=@"$LAB/other.pem" key=@"$LAB/other.key"

@@ -8,7 +8,7 @@
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 
 url() { berth get load_balancer "$1" | grep -oE 'https?://[^ ,]+' | first_line; }
-call() { curl -sS --noproxy '*' -m 120 -u "app:$(secret "$1/password")" "$(url "$1")$2" "${@:3}"; }
+call() { curl -ksS --noproxy '*' -m 120 -u "app:$(secret "$1/password")" "$(url "$1")$2" "${@:3}"; }
 stopped() { [ -z "$(instances "$1" 2>/dev/null)" ]; }
 cd "$LAB"
 berth var put shop/env 'GREETING=say "hi"'
@@ -105,7 +105,7 @@ def handler(request, response):
     return hashlib.sha256(open(shutil.copy("model.bin", "/data"), "rb").read()).hexdigest()
 END
 in_image PACK:function sh -c "cd $LAB/archive && python3 -m zipfile -c ../archive.zip handler.py model.bin"
-show berth pack install function big -upload archive=archive.zip -set cpu=400m -set public=true -set size=64MiB -set tls=true
+show berth pack install function big -upload archive=archive.zip -set cpu=400m -set public=true -set size=64MiB
 berth certificate ca >ca.pem
 prints "$(sha256sum <archive/model.bin | cut -c -64)" curl -sS --noproxy '*' --cacert ca.pem "$(url big)"
 

@@ -7,7 +7,7 @@
 . "$(dirname "$0")/../../cloudlab/packs.sh"
 
 url() { berth get load_balancer shop | grep -oE 'https?://[^ ,]+' | first_line; }
-call() { curl -sS --noproxy '*' -m 180 -u "app:$(secret shop/password)" "$(url)$1" "${@:2}"; }
+call() { curl -ksS --noproxy '*' -m 180 -u "app:$(secret shop/password)" "$(url)$1" "${@:2}"; }
 stopped() { [ -z "$(instances shop 2>/dev/null)" ]; }
 cd "$LAB"
 mkdir -p jar war/WEB-INF/classes broken/WEB-INF
@@ -74,4 +74,4 @@ kill $upgrade
 say 'A public WAR from a URL'
 busybox httpd -f -p 127.0.0.1:8000 &
 until_true berth pack upgrade shop -unset app -set url=http://127.0.0.1:8000/shop.war -set sha256="$(sha256sum <shop.war | cut -c -64)" -set public=true
-prints '^war 42' curl -sS --noproxy '*' "$(url)"
+prints '^war 42' curl -ksS --noproxy '*' "$(url)"

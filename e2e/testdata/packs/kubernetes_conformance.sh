@@ -90,7 +90,7 @@ step_restore_elsewhere() {
 	note "The copy waits for the original's encryption key"
 	show berth pack install "$(source_of_pack)" copy "${values[@]}" "${backup_values[@]}" -set restore_from=db -wait 0
 	until_true prints 'another encryption key' berth pack status copy
-	berth var put copy/encryption-key value="$(secret db/encryption-key)"
+	berth var put copy/encryption-key value="$(berth job exec copy-etcd cat /data/encryption-key)"
 	until_true ready copy 1
 	log_in copy
 	intact copy

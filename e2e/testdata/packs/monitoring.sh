@@ -45,7 +45,7 @@ say 'Install'
 echo 'groups: [{name: own, rules: [{alert: Orders, expr: orders_total > 5, annotations: {summary: "{{ $value }} orders"}}]}]' >"$LAB/rules.yml"
 developer=$(berth token create dev developer:default -t '{{.secret}}')
 BERTH_TOKEN=$developer mentions 'in every namespace' berth pack install monitoring prom || fail 'a tenant may monitor all namespaces'
-show berth pack install monitoring prom -set size=512MiB -set cpu=1 -set memory=256MiB -set interval=2s -set-file rules="$LAB/rules.yml"
+show berth pack install monitoring prom -set tls=false -set size=512MiB -set cpu=1 -set memory=256MiB -set interval=2s -set-file rules="$LAB/rules.yml"
 password=$(secret prom/password) address=$(address_of prom | tr ' ' :)
 prints Unauthorized curl -s --noproxy '*' "http://$address/api/v1/query?query=up"
 scraped 3

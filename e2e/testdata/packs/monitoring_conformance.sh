@@ -7,7 +7,7 @@
 . "$(dirname "$0")/../../cloudlab/conformance.sh"
 
 small=(-set size=512MiB -set cpu=500m -set memory=256MiB -set interval=1s)
-pack=monitoring members=1 tls_port=9090 values=("${small[@]}" -set scope=network -set 'services=["db-target"]' -set tls=true)
+pack=monitoring members=1 tls_port=9090 values=("${small[@]}" -set scope=network -set 'services=["db-target"]')
 skip[lose_member]="no member has a copy of another's samples, so this is the same as lose_all"
 
 # Each installation scrapes its own file of the job "target".

@@ -15,7 +15,7 @@ until_true prints '"service":"cache-metrics".*,"1"\]' berth pack run prom query 
 say 'A function'
 show berth pack install function hello -set cpu=400m
 in_project() { berth job exec prom -- curl -sS -m 60 "$@"; }
-until_true prints '"hello": ?"you"' in_project -u "app:$(secret hello/password)" 'http://berth-lb-hello:8080/?name=you'
+until_true prints '"hello": ?"you"' in_project -k -u "app:$(secret hello/password)" 'https://berth-lb-hello:8080/?name=you'
 prints '^10\.64\.' address_of hello
 ! timeout 3 bash -c ': </dev/tcp/127.0.0.1/8080' 2>/dev/null || fail 'the function listens on the node'
 say 'Done'

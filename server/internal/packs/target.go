@@ -37,6 +37,9 @@ func (d *deployment) chooseTarget(ctx context.Context) (err error) {
 		if old, err := d.pack.Describe(pack.Input{Name: from.name, Namespace: d.namespace, Stored: content.GetValues()}); err == nil && content.GetImage() != "" {
 			d.builtFrom, d.built = old.Build(), content.GetImage()
 		}
+		if d.source == sourceCatalogue && d.q.GetCatalogue() != "" {
+			d.input.Stored = keepPlainHTTP(d.pack, d.input.Stored)
+		}
 	}
 	if err := d.readSource(ctx); err != nil {
 		return err

@@ -38,3 +38,14 @@ func dropRefusedEntries(p *pack.Pack, in pack.Input) (dropped []string) {
 	}
 	return dropped
 }
+
+// keepPlainHTTP returns the stored values of an installation of p with tls set, if it serves plain HTTP only by
+// p's default. Later versions of the built-in packs default to TLS, and an upgrade must not lock out the clients.
+func keepPlainHTTP(p *pack.Pack, stored map[string]string) map[string]string {
+	if r, err := p.Describe(pack.Input{Stored: stored}); err != nil || r.Effective["tls"] != "false" {
+		return stored
+	}
+	values := map[string]string{"tls": "false"}
+	maps.Copy(values, stored)
+	return values
+}

@@ -1,5 +1,5 @@
 pack "java-app" {
-  version     = "1.1.0"
+  version     = "1.2.0"
   description = "A JAR or WAR on Java 17 behind a load balancer, scaling to zero"
   category    = "Applications"
   clone_data  = true
@@ -33,7 +33,7 @@ pack "java-app" {
   }
 
   notes = <<-END
-    Show the URL: berth get load_balancer -n ${pack.namespace} ${pack.name}
+    Show the URL: berth get load_balancer -n ${pack.namespace} ${pack.name}${var.tls && var.tls_certificate == "" ? "\nSave the CA for clients: berth certificate ca > ca.pem" : ""}
     ${var.public ? "Requests need no password." : "Authenticate as the user app. Password: berth var get -n ${pack.namespace} -key value ${pack.name}/password"}
   END
 }
@@ -143,7 +143,7 @@ variable "host" {
 variable "tls" {
   type        = bool
   description = "Serve HTTPS, with a certificate from the cluster's CA"
-  default     = false
+  default     = true
 }
 
 variable "tls_certificate" {

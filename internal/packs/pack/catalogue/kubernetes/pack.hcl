@@ -1,5 +1,5 @@
 pack "kubernetes" {
-  version     = "1.1.0"
+  version     = "1.2.0"
   description = "A Kubernetes cluster with a hosted control plane, node pools, load balancers and volumes"
   category    = "Platforms"
   immutable   = ["etcd_members", "pool", "port", "pod_cidr", "service_cidr"]

@@ -1,5 +1,5 @@
 pack "monitoring" {
-  version     = "1.1.0"
+  version     = "1.2.0"
   description = "Prometheus 2.42 and Alertmanager 0.25, scraping Berth and evaluating its alerting rules"
   category    = "Monitoring"
   immutable   = ["pool"]
@@ -194,7 +194,7 @@ variable "port" {
 variable "tls" {
   type        = bool
   description = "Serve HTTPS instead of HTTP. tls_certificate implies it"
-  default     = false
+  default     = true
 }
 
 variable "cpu" {

@@ -57,7 +57,9 @@ adopt() {
 # With another key, the API server could not read the existing Secrets, and would add ones that the right key cannot read.
 key_id() { digest encryption-key id | base64; }
 while [ -s /data/key-id ] && [ "$(cat /data/key-id)" != "$(key_id)" ]; do
-	[ -e /tmp/refused ] || echo "The data has another encryption key. Store the original with: berth var put $installation/encryption-key value=KEY" | tee /tmp/refused >&2
+	original=KEY
+	[ ! -s /data/encryption-key ] || original="\"\$(berth job exec $BERTH_JOB_NAME cat /data/encryption-key)\""
+	[ -e /tmp/refused ] || echo "The data has another encryption key. Store the original with: berth var put $installation/encryption-key value=$original" | tee /tmp/refused >&2
 	sleep 2
 done
 
@@ -76,6 +78,8 @@ else
 	rm -f /data/db/joining
 fi
 [ -s /data/key-id ] || key_id >/data/key-id
+# The volume's backups, which are encrypted, must hold the key: its variable is lost with the installation.
+[ -s /data/encryption-key ] || { cp encryption-key /data/.encryption-key && sync -f /data && mv /data/.encryption-key /data/encryption-key; }
 
 # etcd 3.4 refuses to start on arm64 without this.
 [ "$(uname -m)" != aarch64 ] || export ETCD_UNSUPPORTED_ARCH=arm64
