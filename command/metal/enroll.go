@@ -42,7 +42,7 @@ var machineFields = []specField{
 	textField("pool", "node `pool`", func(s *berthv1.MachineSpec) *string { return &s.Pool }),
 	textField("rack", "`rack` name, available to constraints as node.rack", func(s *berthv1.MachineSpec) *string { return &s.Rack }),
 	textField("class", "hardware `class` (default: derived from the inventory)", func(s *berthv1.MachineSpec) *string { return &s.Class }),
-	textField("clean_method", "default cleaning `method`: metadata, discard or secure-erase", func(s *berthv1.MachineSpec) *string { return &s.CleanMethod }),
+	textField("clean_method", "default cleaning `method`: metadata, discard or secure-erase (default)", func(s *berthv1.MachineSpec) *string { return &s.CleanMethod }),
 	textField("host_node", "`name` of the node whose agent runs on the machine; used for fencing", func(s *berthv1.MachineSpec) *string { return &s.HostNode }),
 	{"conductors", "allow only these conductor `nodes`, separated by commas, to manage the machine", func(s *berthv1.MachineSpec, value string) error {
 		s.Conductors = strings.Fields(strings.ReplaceAll(value, ",", " "))

@@ -34,7 +34,7 @@ func (x *Node) IsMachine() bool { return x.GetAttributes()[MachineAttribute] != 
 // Public returns a copy without credentials, conductor state and console output.
 func (x *Machine) Public() *Machine {
 	m := proto.CloneOf(x)
-	m.Credential = nil
+	m.Credential, m.DataNamespace = nil, ""
 	if m.Quarantine != nil {
 		m.Quarantine.Console = nil
 	}

@@ -59,6 +59,11 @@ func (c *change) startNext() {
 
 // run boots the allocation's OS, and installs it first unless the root disk already has it.
 func (c *change) run() {
+	if c.holdsForeignData() {
+		c.clean(c.m.GetInventory().GetDisks(), secureErase, "the disks may hold the data of another namespace")
+		return
+	}
+	c.recordData()
 	config, err := c.task().MetalConfig()
 	installed := c.m.GetInstallation()
 	if err == nil && awaitsJob(c.m) {
@@ -124,15 +129,18 @@ func (c *change) powerOff(reason string) {
 }
 
 var cleanActions = map[string]berthv1.MachineDiskAction_Action{
-	"metadata":     berthv1.MachineDiskAction_metadata,
-	"discard":      berthv1.MachineDiskAction_discard,
-	"secure-erase": berthv1.MachineDiskAction_secure_erase,
+	"metadata":  berthv1.MachineDiskAction_metadata,
+	"discard":   berthv1.MachineDiskAction_discard,
+	secureErase: berthv1.MachineDiskAction_secure_erase,
 }
 
 // clean starts erasing disks. method must be valid, or empty to use the machine's default.
 func (c *change) clean(disks []*berthv1.MachineDisk, method, reason string) {
 	op := c.start(berthv1.Machine_cleaning, berthv1.MachineOperation_clean, reason)
-	action := cleanActions[cmp.Or(method, c.m.GetSpec().GetCleanMethod(), "metadata")]
+	action := cleanActions[cmp.Or(method, c.m.GetSpec().GetCleanMethod(), secureErase)]
+	if c.m.GetDataNamespace() == "" { // the job ran before feature level 5
+		c.recordData()
+	}
 	for _, d := range disks {
 		op.Disks = append(op.Disks, &berthv1.MachineDiskAction{Disk: proto.CloneOf(d), Action: action})
 	}

@@ -146,6 +146,7 @@ func (c *change) adoptAction(q *berthv1.OperateMachineRequest) error {
 	}
 	m.Owner, m.CleanPending, m.Restored = owner, false, false
 	m.Installation = &berthv1.MachineInstallation{Adopted: true, Time: c.timestamp()}
+	c.recordData() // the operator hands the data over
 	c.markDirty()
 	c.start(berthv1.Machine_verifying, berthv1.MachineOperation_verify, "adoption")
 	return nil

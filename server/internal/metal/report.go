@@ -200,6 +200,9 @@ func (c *change) recordCleaning(op *berthv1.MachineOperation) {
 	for _, d := range inventory.GetDisks() {
 		d.Blank = d.GetBlank() || writes(op, d)
 	}
+	if erasesAll(op, inventory.GetDisks()) {
+		m.DataNamespace = ""
+	}
 	if !holdsData(inventory) {
 		m.CleanPending, m.Installation = false, nil
 		if m.GetAllocId() == "" {

@@ -1,0 +1,38 @@
+package metal
+
+import (
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// secureErase is the default cleaning method, and the only one after which no data can be read.
+const secureErase = "secure-erase"
+
+// residueLevel is the feature level of Machine.data_namespace.
+const residueLevel = 5
+
+// ownerNamespace returns the owner's namespace in the form of Machine.data_namespace.
+func (c *change) ownerNamespace() string {
+	name := c.m.GetOwner().GetNamespace()
+	return name + "/" + c.view.Namespace(name).GetId()
+}
+
+// recordData records that the disks may hold data of the machine's owner, if it has one.
+func (c *change) recordData() {
+	if c.m.GetOwner() != nil && c.view.FeatureLevel() >= residueLevel {
+		c.m.DataNamespace = c.ownerNamespace()
+	}
+}
+
+// holdsForeignData reports whether a quicker cleaning has left data of another namespace than the owner's.
+func (c *change) holdsForeignData() bool {
+	return c.m.GetDataNamespace() != "" && c.m.GetDataNamespace() != c.ownerNamespace()
+}
+
+// erasesAll reports whether an operation securely erases every disk.
+func erasesAll(op *berthv1.MachineOperation, disks []*berthv1.MachineDisk) bool {
+	return covers(op, disks) && !slices.ContainsFunc(op.GetDisks(), func(a *berthv1.MachineDiskAction) bool {
+		return a.GetAction() != berthv1.MachineDiskAction_secure_erase
+	})
+}
