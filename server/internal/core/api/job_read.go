@@ -84,7 +84,7 @@ func (s jobService) GetJobHistory(ctx context.Context, q *berthv1.GetJobHistoryR
 		for i, job := range versions {
 			v := &berthv1.JobVersion{Job: job}
 			if q.GetDiff() && i+1 < len(versions) {
-				v.Diff = jobspec.Diff(versions[i+1], job)
+				v.Diff = jobspec.Diff(redacted(callFrom(ctx), versions[i+1]), redacted(callFrom(ctx), job))
 			}
 			resp.Versions = append(resp.Versions, v)
 		}

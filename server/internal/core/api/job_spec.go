@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/internal/security/specsecret"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/traffic"
 	"github.com/berthd/berth/server/internal/workload/specparse"
@@ -96,7 +98,7 @@ func canonical(sent *berthv1.Job) (*berthv1.Job, error) {
 	}
 	job := proto.CloneOf(sent.WithoutInjected())
 	clearServerSet(job)
-	if err := invalid(jobspec.Validate(job)); err != nil {
+	if err := cmp.Or(specsecret.CheckComplete(job), invalid(jobspec.Validate(job))); err != nil {
 		return nil, err
 	}
 	job = jobspec.Canonicalize(job)

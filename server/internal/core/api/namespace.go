@@ -1,7 +1,9 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/ownership"
+	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
@@ -69,7 +72,7 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 
 func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamespaceRequest) (*berthv1.Namespace, error) {
 	name := q.GetNamespace().GetName()
-	if err := checkNamespaceName("namespace.name", name); err != nil {
+	if err := cmp.Or(checkNamespaceName("namespace.name", name), spiffe.CheckNameReuse(s.a.store.View(), name, time.Now())); err != nil {
 		return nil, err
 	}
 	if weight := q.GetNamespace().GetWeight(); weight > maxNamespaceWeight {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/project"
+	"github.com/berthd/berth/server/internal/security/spiffe"
 )
 
 // dismantleTimeout limits how long the deletion of a project waits for the controllers of its network.
@@ -30,6 +31,9 @@ func (s projectService) CreateProject(ctx context.Context, q *berthv1.CreateProj
 		return nil, err
 	}
 	if err := c.Require(acl.MemberRole(tenancy.Owner), name, ""); err != nil {
+		return nil, err
+	}
+	if err := spiffe.CheckNameReuse(view, name, time.Now()); err != nil {
 		return nil, err
 	}
 	stored, ovn := view.Namespace(name), s.a.features.OnDemandOVN

@@ -70,10 +70,13 @@ func mentioned(p acl.Permissions, text string, m *berthv1.Mention) string {
 	return m.GetAnonymous()
 }
 
-// redacted returns m without its references to namespaces that the caller cannot read. It does not
-// modify m. c may be nil.
+// redacted returns m without its references to namespaces that the caller cannot read, and without the
+// secrets of specs that the caller only views. It does not modify m. c may be nil.
 func redacted[T proto.Message](c *call, m T) T {
-	if c == nil || c.permissions.Allows(acl.Read, rpc.AnyNamespace) {
+	if c == nil {
+		return m
+	}
+	if m = c.withoutSpecSecrets(m).(T); c.permissions.Allows(acl.Read, rpc.AnyNamespace) {
 		return m
 	}
 	m = proto.CloneOf(m)

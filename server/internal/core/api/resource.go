@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/specsecret"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -235,7 +236,7 @@ func (s resourceService) accept(kind resource.Definition, ref *berthv1.ResourceR
 	if err := checkSpecSize(q.GetSpec()); err != nil {
 		return nil, err
 	}
-	if err := info.CheckName(ref.GetName()); err != nil {
+	if err := cmp.Or(info.CheckName(ref.GetName()), specsecret.CheckComplete(q.GetSpec())); err != nil {
 		return nil, err
 	}
 	if err := resource.Decode(q.GetSpec(), spec); err != nil {
