@@ -77,7 +77,7 @@ func newFaultLab(t *testing.T) *faultLab {
 
 	l.shell(t, `$LAB network; echo secret >password; mkdir -p /run/root/dev; touch /run/root/dev/kmsg
 		berth machine ramdisk build -root $PACKAGES -o /run/boot`)
-	l.daemon("server", "BERTH_SERVER_HEARTBEAT_TTL=30s exec berth server -name s1 -data-dir $PWD/server -bootstrap-expect 1 -grpc-addr "+faultServer)
+	l.daemon("server", "BERTH_INSECURE=true BERTH_SERVER_HEARTBEAT_TTL=30s exec berth server -name s1 -data-dir $PWD/server -bootstrap-expect 1 -grpc-addr "+faultServer)
 	l.daemon("conductor", "exec berth agent -name conductor -data-dir $PWD/conductor -drivers metal -config agent.hcl -config conductor.hcl")
 	l.awaitNode(t, "conductor")
 	l.daemons.Go(l.watchNodes)

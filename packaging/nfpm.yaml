@@ -22,6 +22,7 @@ contents:
   - {dst: /etc/berth.d, type: dir, file_info: {mode: 0755}}
 
 scripts:
+  preinstall: scripts/preinstall.sh
   postinstall: scripts/postinstall.sh
   preremove: scripts/preremove.sh
   postremove: scripts/postremove.sh

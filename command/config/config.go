@@ -22,6 +22,7 @@ type Config struct {
 	LogLevel  string `cfg:"log_level" check:"one of debug info warn error" doc:"Log level: debug, info (default), warn or error." reload:"yes"`
 	LogFormat string `cfg:"log_format" check:"one of text json" doc:"Log format: text (default) or json."`
 	Bind      string `cfg:"bind" check:"ip" doc:"IP address to listen on, unless the addresses block overrides it. Default 127.0.0.1; berth cluster init and berth cluster join set it to 0.0.0.0."`
+	Insecure  bool   `cfg:"insecure" doc:"Let a server listen on a network address without authentication. Any host that reaches it can then read all secrets and run programs as root on every node. Default false."`
 
 	Server    Server    `cfg:"server" doc:"Server settings."`
 	Agent     Agent     `cfg:"agent" doc:"Agent settings."`

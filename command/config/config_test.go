@@ -253,7 +253,7 @@ func TestSamples(t *testing.T) {
 	if err := c.Check(); err != nil {
 		t.Error(err)
 	}
-	if len(c.Server.Join) != 3 || len(c.Agent.Servers) != 3 {
+	if c.Auth.Mode != "enforce" || c.Insecure || c.Agent.Pool != "default" {
 		t.Errorf("unexpected sample configuration %+v", c)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent"
-	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/command/fleet/enroll"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/security/pki"
@@ -53,19 +52,4 @@ func (d *daemon) agentTLS() (*tls.Config, agent.Certificate, error) {
 		return nil, nil, err
 	}
 	return file.ClientTLS(), file, nil
-}
-
-// exposedPorts returns the listeners that are reachable beyond loopback without credentials.
-func exposedPorts(cfg *config.Config, hasKeys, hasTLS bool) (exposed []string) {
-	check := func(name, address string, port int, protected bool) {
-		if address = cfg.Listen(address, port); !protected && !isLoopback(address) {
-			exposed = append(exposed, name+"="+address)
-		}
-	}
-	apiProtected := hasTLS || cfg.Auth.Mode == "enforce"
-	check("http", cfg.Addresses.HTTP, cfg.Ports.HTTP, apiProtected)
-	check("grpc", cfg.Addresses.GRPC, cfg.Ports.GRPC, apiProtected)
-	check("raft", cfg.Addresses.Raft, cfg.Ports.Raft, hasKeys || hasTLS)
-	check("gossip", cfg.Addresses.Gossip, cfg.Ports.Gossip, hasKeys || cfg.Server.GossipKey != "")
-	return exposed
 }

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"strings"
 	"sync"
 	"syscall"
 
@@ -36,7 +35,10 @@ func (d *daemon) newServer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	listeners, err := d.listenAll(keys != nil, serverTLS != nil || keys.EnforcesAuth())
+	if err := d.checkExposure(keys != nil, serverTLS != nil || keys.EnforcesAuth()); err != nil {
+		return err
+	}
+	listeners, err := d.listenAll()
 	if err != nil {
 		return err
 	}
@@ -77,8 +79,8 @@ func (d *daemon) newServer(ctx context.Context) error {
 	return nil
 }
 
-// listenAll opens the TCP ports and warns if they are exposed.
-func (d *daemon) listenAll(hasKeys, hasTLS bool) (_ map[string]net.Listener, err error) {
+// listenAll opens the TCP ports.
+func (d *daemon) listenAll() (_ map[string]net.Listener, err error) {
 	cfg := d.cfg
 	listeners := map[string]net.Listener{}
 	for _, l := range []struct {
@@ -89,10 +91,6 @@ func (d *daemon) listenAll(hasKeys, hasTLS bool) (_ map[string]net.Listener, err
 			return nil, err
 		}
 		d.cleanups = append(d.cleanups, func() { _ = listeners[l.name].Close() })
-	}
-	if exposed := exposedPorts(cfg, hasKeys, hasTLS); len(exposed) > 0 {
-		d.log.Warn("INSECURE: these ports accept unauthenticated connections from other hosts, which can then take control of the cluster",
-			"ports", strings.Join(exposed, " "), "fix", "run berth cluster init; see docs/security/secure-cluster.md")
 	}
 	return listeners, nil
 }

@@ -31,7 +31,7 @@ func serverCommand(a *cli.App) *cobra.Command {
 	f := &daemon.Flags{Role: "server"}
 	cmd := a.Leaf("server", "",
 		"Without a subcommand, runs a server in the foreground until SIGTERM or SIGINT. SIGHUP reloads the configuration and logs the changes.\n"+
-			"For a single server, pass -bootstrap-expect 1. For three servers, pass -bootstrap-expect 3 to each, and -join with the address of another server.",
+			"First set the server up with berth cluster init or berth cluster join. Without them, it listens only on loopback, and needs -bootstrap-expect 1.",
 		func(ctx context.Context, _ []string) error { return runDaemon(ctx, a, f) })
 	f.Register(cmd, daemon.CommonFlags, daemon.ServerFlags)
 	cmd.Annotations = map[string]string{cli.AnnotationDaemon: "yes"}

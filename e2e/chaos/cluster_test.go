@@ -104,7 +104,7 @@ func logDir(t *testing.T) string {
 		}
 	})
 	// The short grace makes faults cause membership changes.
-	must(t, os.WriteFile(filepath.Join(dir, "berth.hcl"), []byte(`server { dead_server_grace = "5s" }`), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "berth.hcl"), []byte("insecure = true\n"+`server { dead_server_grace = "5s" }`), 0o600))
 	return dir
 }
 

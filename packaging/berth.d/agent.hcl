@@ -1,11 +1,8 @@
-# The agent of a host: copy to /etc/berth.d/agent.hcl, and change the addresses.
+# The agent of a host: copy to /etc/berth.d/agent.hcl. `berth cluster join TOKEN` adds the keys and the servers' addresses.
 # `berth config validate` checks it; docs/reference/config.md explains every setting.
 # berth-agent.service runs it.
 
 agent {
-  # Any of the servers; the others are learnt from it.
-  servers = ["10.0.0.11", "10.0.0.12", "10.0.0.13"]
-
   pool = "default"
   meta = { rack = "r1" }
 

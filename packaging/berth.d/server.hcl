@@ -1,15 +1,16 @@
-# A server of a cluster of three: copy to /etc/berth.d/server.hcl on each, and change the
-# addresses. `berth config validate` checks it; docs/reference/config.md explains every setting.
-# berth-server.service runs it. `berth agent` reads it too and passes over what is not its.
+# Optional settings of a server: copy to /etc/berth.d/server.hcl, and change the address.
+# Then run `berth cluster init` on the first server, or `berth cluster join TOKEN` on another. They add
+# the keys and the other servers' addresses, without which this server does not start.
+# `berth config validate` checks the file; docs/reference/config.md explains every setting.
 
-# What the other servers, agents and people reach. Until certificates secure it, only in
-# a network that you trust; left out, the server answers on loopback only.
+# The address on the management network. Without it, the server listens on all addresses.
 bind = "10.0.0.11"
 
-server {
-  # The same number on each of the first servers.
-  bootstrap_expect = 3
+auth {
+  mode = "enforce"
+}
 
-  # Any of the others; this server's own address does no harm.
-  join = ["10.0.0.11", "10.0.0.12", "10.0.0.13"]
+server {
+  # Further names under which clients reach this server.
+  # certificate_hosts = ["berth.example.org"]
 }

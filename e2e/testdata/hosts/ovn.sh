@@ -39,7 +39,7 @@ echo 'agent {
   ovn { physical_networks = { public = "eth1", rack = "eth2", wrong = "eth0" } }
 }' >/etc/berth.d/ovn.hcl
 export BERTH_ADDR=192.0.2.1:7461
-berth server -name host -data-dir /data/server -config /etc/berth.d -bind 192.0.2.1 -bootstrap-expect 1 >/tmp/server.log 2>&1 &
+BERTH_INSECURE=true berth server -name host -data-dir /data/server -config /etc/berth.d -bind 192.0.2.1 -bootstrap-expect 1 >/tmp/server.log 2>&1 &
 berth agent -name host -data-dir /data -config /etc/berth.d -drivers exec -servers $BERTH_ADDR >/tmp/agent.log 2>&1 &
 agent=$!
 BERTH_AGENT_ADDRESS=192.0.2.2 nsenter -n/run/netns/far berth agent -name far -data-dir /data/far -drivers exec -servers $BERTH_ADDR >/tmp/far.log 2>&1 &

@@ -66,7 +66,7 @@ agent {
   }
 }
 END
-BERTH_SERVER_HEARTBEAT_TTL=20s berth server -bootstrap-expect 1 -name s -data-dir "$work/s" -bind 198.51.100.1 >s.log 2>&1 &
+BERTH_INSECURE=true BERTH_SERVER_HEARTBEAT_TTL=20s berth server -bootstrap-expect 1 -name s -data-dir "$work/s" -bind 198.51.100.1 >s.log 2>&1 &
 pids[s]=$!
 for n in 1 2 3 4; do agent $n; done
 within 180 gpus_ready

@@ -49,7 +49,7 @@ agent {
   conditions { interval = "1m" }
 }
 END
-BERTH_BIND=192.0.2.254 BERTH_SERVER_HEARTBEAT_TTL=10m berth server -bootstrap-expect 1 -name s1 -data-dir "$LAB/server" >"$LAB/server.log" 2>&1 &
+BERTH_BIND=192.0.2.254 BERTH_INSECURE=true BERTH_SERVER_HEARTBEAT_TTL=10m berth server -bootstrap-expect 1 -name s1 -data-dir "$LAB/server" >"$LAB/server.log" 2>&1 &
 
 say 'Boot the hosts'
 start_host 1

@@ -35,7 +35,7 @@ agent {
   conditions { interval = "1m" }
 }
 END
-BERTH_BIND=192.0.2.254 BERTH_SERVER_HEARTBEAT_TTL=90s berth server -bootstrap-expect 1 -name s1 -data-dir "$LAB/server" >"$LAB/server.log" 2>&1 &
+BERTH_BIND=192.0.2.254 BERTH_INSECURE=true BERTH_SERVER_HEARTBEAT_TTL=90s berth server -bootstrap-expect 1 -name s1 -data-dir "$LAB/server" >"$LAB/server.log" 2>&1 &
 for n in 1 2; do
 	ip tuntap add "tap$n" mode tap
 	ip link set "tap$n" master lab up

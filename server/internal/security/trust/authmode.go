@@ -6,9 +6,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/security/pki"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/controllers"
 )
 
 // The authentication modes of a secured cluster.
@@ -49,6 +52,11 @@ func (s *Service) spreadEnforcement(ctx context.Context) (time.Duration, error) 
 }
 
 func (s *Service) enforce(ctx context.Context, on bool) error {
+	if on && !s.Keys.EnforcesAuth() {
+		if err := s.addDefaultLimits(ctx); err != nil {
+			return err
+		}
+	}
 	_, err := s.changeAuthority(ctx, func(ca *pki.CA) (*berthv1.TrustChanged, error) {
 		if ca.State().GetEnforceAuth() == on {
 			return nil, nil
@@ -57,6 +65,17 @@ func (s *Service) enforce(ctx context.Context, on bool) error {
 		return &berthv1.TrustChanged{Authority: ca.ChangePolicy(func(a *berthv1.Authority) { a.EnforceAuth = on })}, nil
 	})
 	return err
+}
+
+// addDefaultLimits gives a cluster that is secured later the limits that a new one starts with, unless it has its own.
+func (s *Service) addDefaultLimits(ctx context.Context) error {
+	limits := securitykind.DefaultLimits
+	ref := limits.Ref("", limits.FixedName)
+	if s.Cluster == nil || s.Store.View().Resource(ref) != nil {
+		return nil
+	}
+	change := &berthv1.ResourceChanged{Ref: ref, Check: true, Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(limits.Example)}}}
+	return controllers.Commit(ctx, s.Cluster.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
 }
 
 // SetAuthMode implements berthv1.ClusterServiceServer.
