@@ -112,11 +112,13 @@ func (a *Agent) publishNetwork(addresses []string, ports []*berthv1.HostPort) bo
 	} else if address == "" {
 		address = a.defaultAddress(old.GetHardware().GetNics())
 	}
-	if address == old.GetAddress() && slices.Equal(addresses, old.GetHostAddresses()) && slices.EqualFunc(ports, old.GetHostPorts(), sameHostPort) {
+	networks := subnetsOf(addresses)
+	if address == old.GetAddress() && slices.Equal(addresses, old.GetHostAddresses()) && slices.Equal(networks, old.GetHostNetworks()) &&
+		slices.EqualFunc(ports, old.GetHostPorts(), sameHostPort) {
 		return false
 	}
 	n := proto.CloneOf(old)
-	n.Address, n.HostAddresses, n.HostPorts = address, addresses, ports
+	n.Address, n.HostAddresses, n.HostNetworks, n.HostPorts = address, addresses, networks, ports
 	n.Hardware = a.offeredHardware(ports)
 	a.publish(n)
 	return address != old.GetAddress()

@@ -79,7 +79,7 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()
 	if old := a.node.Load(); old != nil { // readNetwork maintains these
-		n.Address, n.HostAddresses, n.HostPorts = old.GetAddress(), old.GetHostAddresses(), old.GetHostPorts()
+		n.Address, n.HostAddresses, n.HostNetworks, n.HostPorts = old.GetAddress(), old.GetHostAddresses(), old.GetHostNetworks(), old.GetHostPorts()
 	}
 	a.hardware = reading.Hardware
 	n.Hardware = a.offeredHardware(n.GetHostPorts())

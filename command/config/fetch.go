@@ -4,7 +4,7 @@ import "net/netip"
 
 // Fetch configures the access policy for artifact, image and backup URLs.
 type Fetch struct {
-	AllowAddresses []string `cfg:"allow_addresses" check:"prefix" doc:"Link-local or cloud metadata addresses that the agent may connect to, as IP addresses or CIDR prefixes. Default: none."`
+	AllowAddresses []string `cfg:"allow_addresses" check:"prefix" doc:"Addresses that this agent may download from in addition to allow_addresses of the cluster's egress_policy, as IP addresses or CIDR prefixes. Default: none."`
 	HostDirs       []string `cfg:"host_dirs" check:"path" doc:"Directories whose world-readable files may be artifact sources. Default: none in a secured cluster, otherwise all."`
 }
 

@@ -62,7 +62,7 @@ func (d *daemon) newAgent() error {
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network), Metal: metalConfig(cfg.Agent), ImagePeers: imagePeers(cfg.Agent.ImagePeers),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: dns, Backups: backups, Storage: cfg.Agent.Storage,
-		DiskDir: cfg.Agent.DiskDir, HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address, LogCollector: collector,
+		DiskDir: cfg.Agent.DiskDir, HostVolumes: cfg.Agent.HostVolumes, Egress: d.egressPolicy(), MetricsAddress: cfg.Agent.Metrics.Address, LogCollector: collector,
 		OVN: agent.OVN{
 			Address: cfg.Agent.OVN.Address, PhysicalNetworks: cfg.Agent.OVN.PhysicalNetworks, AttachUnderlay: cfg.Agent.OVN.AttachUnderlay,
 			Private: d.opts.Dev,
@@ -73,7 +73,7 @@ func (d *daemon) newAgent() error {
 	if err != nil {
 		return err
 	}
-	d.agent, d.images, d.reconfigure = a, a.Images, a.Reconfigure
+	d.agent, d.images, d.egressRules, d.reconfigure = a, a.Images, a.EgressRules, a.Reconfigure
 	if d.opts.Dev {
 		d.stopWorkloads = a.StopWorkloads
 	}
@@ -148,7 +148,7 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
 	images := image.Config{
 		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, PackageDir: checkfiles.Dir(), Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
-		Egress: egressPolicy(d.cfg),
+		Egress: d.egressPolicy(),
 	}
 	return qemu.New(qemu.Config{
 		User: q.User, AllowEmulation: q.AllowEmulation || d.opts.Dev, MemoryHeadroomMiB: uint64(q.MemoryHeadroom), MigrationPorts: ports, Log: d.log, Images: images,

@@ -25,7 +25,7 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 		Images: container.Images{
 			Snapshotter: c.Snapshotter, LazySnapshotter: c.LazySnapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertificateDirs(),
 			Mirrors: c.Mirrors, PlainHTTP: c.PlainHTTP, StallTimeout: c.PullStallTimeout,
-			MaxAge: c.ImageMaxAge, MaxDiskPercent: c.ImageGCThreshold, Egress: egressPolicy(d.cfg), Cluster: clusterImages{d},
+			MaxAge: c.ImageMaxAge, MaxDiskPercent: c.ImageGCThreshold, Egress: d.egressPolicy(), Cluster: clusterImages{d},
 		},
 	}
 	if len(c.ImageDirs) == 0 && d.opts.Dev {

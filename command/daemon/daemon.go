@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/lib/diagnostics"
 	"github.com/berthd/berth/internal/lib/startup"
 	"github.com/berthd/berth/plugins"
@@ -73,6 +74,8 @@ type daemon struct {
 	reconfigure func(meta map[string]string, taints []*berthv1.Taint)
 	// images returns the cluster's image store. It is nil without an agent.
 	images func() (*agent.Images, error)
+	// egressRules returns what tenants may reach. It is nil without an agent.
+	egressRules func() egress.Rules
 	// grpcAddress and httpAddress are the addresses of the in-process server, if any.
 	grpcAddress, httpAddress string
 	// audit is nil unless a server has access control.

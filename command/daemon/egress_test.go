@@ -23,7 +23,7 @@ func TestEgressPolicy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p := egressPolicy(cfg); fmt.Sprint(p.HostDirs, p.AllowAddresses) != want {
+		if p := configuredEgress(cfg); fmt.Sprint(p.HostDirs, p.AllowAddresses) != want {
 			t.Errorf("%s: got %+v, want %s", settings, p, want)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // ensureImage returns a task's image.
 func (d *Driver) ensureImage(ctx context.Context, t *drivers.Task, c *berthv1.ContainerConfig, policy string, progress func(string)) (*image.Image, error) {
 	eager := t.ID == "" || t.UserNamespace != nil // lazy layers are on FUSE, which cannot be ID-mapped
-	ctx = image.WithRequester(ctx, image.Requester{Namespace: tenancy.Scope(t.Namespace, t.NamespaceID), Image: c.GetImage(), Peers: t.Peers, Eager: eager})
+	ctx = image.WithRequester(ctx, image.Requester{Namespace: tenancy.Scope(t.Namespace, t.NamespaceID), Image: c.GetImage(), Peers: t.Peers, Eager: eager, ByTenant: t.ByTenant})
 	return d.images.EnsurePinned(ctx, c.GetImage(), pin(t, c), policy, login(t, c.GetAuthVariable()), progress)
 }
 

@@ -1,48 +1,114 @@
-// Package egress restricts what a node downloads on behalf of a job. Artifacts, images and backups
-// use it, and so can a driver plugin that fetches URLs.
+// Package egress decides which addresses Berth connects to on a user's behalf. Servers and agents use
+// it for every download and message, and so can a driver plugin that fetches URLs.
 //
-// Link-local addresses are blocked, because cloud metadata services there hand out the host's
-// credentials. The check applies to the address that is dialed, so it covers redirects and DNS
-// answers that change between lookups.
+// Link-local addresses are blocked for everyone. A tenant is also kept from the host and from the
+// cluster's networks, as Rules describes. The check applies to the address that is dialed, so it covers
+// redirects and DNS answers that change between lookups.
 package egress
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
 	"path/filepath"
 	"slices"
 
-	"github.com/berthd/berth/internal/lib/linklocal"
 	"github.com/berthd/berth/problem"
 )
 
 // DialFunc has the signature of net.Dialer.DialContext.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// Policy lists what the operator allows. A nil Policy blocks link-local addresses and does not
-// restrict files.
+// Policy lists what the operator allows. It applies to operators, and For derives the one for tenants.
+// A nil Policy blocks link-local addresses and does not restrict files.
 type Policy struct {
-	// AllowAddresses are exempt from blocking.
+	// AllowAddresses are this host's additions to Rules.Allowed.
 	AllowAddresses []netip.Prefix
 	// HostDirs are the directories that file URLs may name.
 	HostDirs []string
+	// Rules returns the cluster's current rules. It may be nil.
+	Rules func() Rules
 	// Lookup replaces net.Resolver.LookupNetIP if it is not nil.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// Dial replaces the transport's dialer if it is not nil. It receives only allowed IP addresses.
 	Dial DialFunc
+	// LocalNetworks replaces the function of that name if it is not nil.
+	LocalNetworks func() ([]netip.Prefix, error)
+
+	tenant bool
 }
 
-func (p *Policy) blocks(ip netip.Addr) bool {
-	ip = ip.WithZone("").Unmap() // prefixes match neither zoned nor mapped addresses
-	contains := func(prefix netip.Prefix) bool { return prefix.Contains(ip) }
-	return linklocal.Contains(ip) && !slices.ContainsFunc(p.AllowAddresses, contains)
+// For returns the policy for the work of a tenant, or of an operator.
+func (p *Policy) For(tenant bool) *Policy {
+	if p == nil && !tenant {
+		return nil
+	}
+	derived := *cmp.Or(p, &Policy{})
+	derived.tenant = tenant
+	return &derived
 }
 
-// blockedError is of kind Invalid, so that the agent does not retry.
-func blockedError(host string, ip netip.Addr) error {
-	return problem.New(problem.Invalid, "", "connection to %s is blocked: %s is a link-local or metadata address", host, ip.Unmap()).
-		WithRemedy("add the address to agent.fetch.allow_addresses in the node's configuration")
+// Check returns an error if the policy blocks a TCP connection to target. The error is of kind
+// Invalid, so that the agent does not retry, and says how an operator allows the address.
+func (p *Policy) Check(target netip.AddrPort) error {
+	p = cmp.Or(p, &Policy{})
+	target = netip.AddrPortFrom(canonical(target.Addr()), target.Port())
+	rules := NewRules(nil)
+	if p.Rules != nil {
+		rules = p.Rules()
+	}
+	switch ip := target.Addr(); {
+	case contains(p.AllowAddresses, ip) || rules.excepts(target):
+		return nil
+	case contains(linkLocal, ip):
+		return blockedError(target, "it is a link-local or metadata address")
+	case !p.tenant:
+		return nil
+	case contains(loopback, ip):
+		return blockedError(target, "tenants cannot reach a host's loopback addresses")
+	case !rules.Allows(target):
+		return blockedError(target, internalAddress)
+	case contains(rules.Published, ip):
+		return nil
+	}
+	return p.checkLocal(target)
+}
+
+const internalAddress = "tenants cannot reach the nodes, or the management, storage and BMC networks"
+
+// checkLocal blocks the subnets of this host. They include the bridges of other tenants' workloads, which
+// the servers do not list, and they are known before any server has answered.
+func (p *Policy) checkLocal(target netip.AddrPort) error {
+	list := p.LocalNetworks
+	if list == nil {
+		list = LocalNetworks
+	}
+	local, err := list()
+	if err != nil {
+		return problem.New(problem.Unavailable, "", "cannot check the address %s: listing the host's addresses: %w", target, err)
+	}
+	if contains(local, target.Addr()) {
+		return blockedError(target, internalAddress)
+	}
+	return nil
+}
+
+// LocalNetworks returns the addresses of the host's interfaces, with the lengths of their subnets.
+func LocalNetworks() (networks []netip.Prefix, _ error) {
+	addresses, err := net.InterfaceAddrs()
+	for _, a := range addresses {
+		if network, err := netip.ParsePrefix(a.String()); err == nil {
+			networks = append(networks, network)
+		}
+	}
+	return networks, err
+}
+
+// blockedError omits the host's name, which can be a secret.
+func blockedError(target netip.AddrPort, reason string) error {
+	return problem.New(problem.Invalid, "", "connection to %s is blocked: %s", target, reason).
+		WithRemedy("an operator can add %q to allow_addresses in the resource egress_policy", target)
 }
 
 // ResolveFile resolves the symbolic links in path, and checks that the result is in HostDirs.

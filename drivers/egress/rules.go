@@ -49,8 +49,12 @@ func NewRules(status *berthv1.EgressPolicyStatus) Rules {
 
 // Allows reports whether a tenant may open a TCP connection to target.
 func (r Rules) Allows(target netip.AddrPort) bool {
-	ip := canonical(target.Addr())
-	return !contains(r.Denied, ip) || contains(r.Allowed, ip) || slices.Contains(r.Endpoints, netip.AddrPortFrom(ip, target.Port()))
+	target = netip.AddrPortFrom(canonical(target.Addr()), target.Port())
+	return !contains(r.Denied, target.Addr()) || r.excepts(target)
+}
+
+func (r Rules) excepts(target netip.AddrPort) bool {
+	return contains(r.Allowed, target.Addr()) || slices.Contains(r.Endpoints, target)
 }
 
 // canonical returns the address that a connection to ip reaches. Prefixes match neither zoned nor mapped addresses.

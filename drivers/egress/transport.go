@@ -9,7 +9,10 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
+	"sync"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/net/idna"
 
@@ -32,30 +35,86 @@ func (p *Policy) Transport() *http.Transport {
 // A blocked request fails with a problem.Error.
 func (p *Policy) Guard(t *http.Transport) *http.Transport {
 	p = cmp.Or(p, &Policy{})
-	dial := p.Dial
-	if dial == nil {
-		dial = t.DialContext
-	}
-	if dial == nil {
-		dial = new(net.Dialer).DialContext
-	}
+	dial, proxyFor := t.DialContext, t.Proxy
+	// The operator has chosen the proxy, which is usually on the management network.
+	proxies := sync.OnceValue(func() []string { return proxyAddresses(proxyFor) })
 	t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		addresses, err := p.allowedAddresses(ctx, address)
-		if err != nil {
-			return nil, err
+		if slices.Contains(proxies(), address) {
+			return p.For(false).dialWith(ctx, dial, network, address)
 		}
-		return dialFirst(ctx, dial, network, addresses)
+		return p.dialWith(ctx, dial, network, address)
 	}
-	if proxyFor := t.Proxy; proxyFor != nil {
-		t.Proxy = func(r *http.Request) (*url.URL, error) {
-			proxy, err := proxyFor(r)
-			if proxy != nil && err == nil {
-				err = p.checkProxied(r.Context(), r.URL.Hostname())
-			}
-			return proxy, err
+	if proxyFor == nil {
+		return t
+	}
+	t.Proxy = func(r *http.Request) (*url.URL, error) {
+		proxy, err := proxyFor(r)
+		switch address := addressOf(r.URL); {
+		case err != nil:
+		case proxy != nil:
+			err = p.checkProxied(r.Context(), address)
+		case slices.Contains(proxies(), address): // a request to the proxy itself gets no exemption
+			_, err = p.allowedAddresses(r.Context(), address)
 		}
+		return proxy, err
 	}
 	return t
+}
+
+// DialContext connects to an address that the policy allows.
+func (p *Policy) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+	return cmp.Or(p, &Policy{}).dialWith(ctx, nil, network, address)
+}
+
+// dialWith resolves address once, and passes the allowed results to dial, which may be nil.
+func (p *Policy) dialWith(ctx context.Context, dial DialFunc, network, address string) (net.Conn, error) {
+	addresses, err := p.allowedAddresses(ctx, address)
+	switch {
+	case err != nil:
+		return nil, err
+	case p.Dial != nil:
+		dial = p.Dial
+	case dial == nil:
+		dial = new(net.Dialer).DialContext
+	}
+	return dialFirst(ctx, dial, network, addresses)
+}
+
+// proxyAddresses returns the addresses of the proxies for HTTP and HTTPS. proxyFor may be nil.
+func proxyAddresses(proxyFor func(*http.Request) (*url.URL, error)) (addresses []string) {
+	if proxyFor == nil {
+		return nil
+	}
+	for _, scheme := range []string{"http", "https"} {
+		if proxy, _ := proxyFor(&http.Request{URL: &url.URL{Scheme: scheme, Host: "berth.invalid"}}); proxy != nil {
+			addresses = append(addresses, addressOf(proxy))
+		}
+	}
+	return addresses
+}
+
+var defaultPorts = map[string]string{"https": "443", "socks5": "1080", "socks5h": "1080"}
+
+// addressOf returns the host:port of a URL as net/http dials it.
+func addressOf(u *url.URL) string {
+	host := u.Hostname()
+	if ascii, err := idna.Lookup.ToASCII(host); err == nil && utf8.RuneCountInString(host) != len(host) {
+		host = ascii
+	}
+	return net.JoinHostPort(host, cmp.Or(u.Port(), defaultPorts[u.Scheme], "80"))
+}
+
+// splitAddress splits host:port.
+func splitAddress(address string) (host string, port uint16, err error) {
+	host, text, err := net.SplitHostPort(address)
+	if err != nil {
+		return "", 0, err
+	}
+	number, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return "", 0, problem.New(problem.Invalid, "", "invalid port %.20q", text)
+	}
+	return host, uint16(number), nil
 }
 
 func (p *Policy) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
@@ -69,8 +128,8 @@ func (p *Policy) resolve(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
 // allowedAddresses resolves host:port to at least one allowed ip:port.
-func (p *Policy) allowedAddresses(ctx context.Context, address string) ([]string, error) {
-	host, port, err := net.SplitHostPort(address)
+func (p *Policy) allowedAddresses(ctx context.Context, address string) (allowed []string, _ error) {
+	host, port, err := splitAddress(address)
 	if err != nil {
 		return nil, err
 	}
@@ -78,23 +137,27 @@ func (p *Policy) allowedAddresses(ctx context.Context, address string) ([]string
 	if len(ips) == 0 {
 		return nil, cmp.Or[error](err, &net.DNSError{Name: host, Err: "no such host", IsNotFound: true})
 	}
-	var allowed []string
+	var blocked error
 	for _, ip := range ips {
-		if !p.blocks(ip) {
-			allowed = append(allowed, net.JoinHostPort(ip.Unmap().String(), port))
+		target := netip.AddrPortFrom(ip.Unmap(), port)
+		if err := p.Check(target); err != nil {
+			blocked = cmp.Or(blocked, err)
+		} else {
+			allowed = append(allowed, target.String())
 		}
 	}
 	if len(allowed) == 0 {
-		return nil, blockedError(host, ips[0])
+		return nil, blocked
 	}
 	return allowed, nil
 }
 
-// checkProxied checks a host that a proxy will dial. A name that does not resolve passes, because
+// checkProxied checks an address that a proxy will dial. A name that does not resolve passes, because
 // nodes behind a proxy often have no public DNS.
-func (p *Policy) checkProxied(ctx context.Context, host string) error {
-	if ascii, err := idna.Lookup.ToASCII(host); err == nil {
-		host = ascii // as net/http sends it
+func (p *Policy) checkProxied(ctx context.Context, address string) error {
+	host, port, err := splitAddress(address)
+	if err != nil {
+		return err
 	}
 	if _, err := netip.ParseAddr(host); err != nil && numericHost.MatchString(host) {
 		return problem.New(problem.Invalid, "", "host %q is neither a name nor an IP address in standard notation", host)
@@ -102,8 +165,10 @@ func (p *Policy) checkProxied(ctx context.Context, host string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	ips, _ := p.resolve(ctx, host)
-	if i := slices.IndexFunc(ips, p.blocks); i >= 0 {
-		return blockedError(host, ips[i])
+	for _, ip := range ips {
+		if err := p.Check(netip.AddrPortFrom(ip, port)); err != nil {
+			return err
+		}
 	}
 	return nil
 }

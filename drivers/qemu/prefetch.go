@@ -36,7 +36,7 @@ func (d *Driver) PullImages(ctx context.Context, t *drivers.Task, progress func(
 		if src.Ref == "" || strings.Contains(src.Ref, "/") && !strings.Contains(src.Ref, "://") && !filepath.IsAbs(src.Ref) {
 			continue
 		}
-		src.Peers, src.Namespace, src.NamespaceID = t.Peers, t.Namespace, t.NamespaceID
+		src.Peers, src.Namespace, src.NamespaceID, src.ByTenant = t.Peers, t.Namespace, t.NamespaceID, t.ByTenant
 		_, release, err := store.Ensure(ctx, src, progress)
 		if err != nil {
 			return err

@@ -226,7 +226,7 @@ func (p *preparer) check(ctx context.Context) error {
 }
 
 func (p *preparer) ensure(ctx context.Context, field string, src image.Source) (*image.Base, func(), error) {
-	src.Dir, src.Peers, src.Namespace, src.NamespaceID = p.t.Dirs.Task, p.t.Peers, p.t.Namespace, p.t.NamespaceID
+	src.Dir, src.Peers, src.Namespace, src.NamespaceID, src.ByTenant = p.t.Dirs.Task, p.t.Peers, p.t.Namespace, p.t.NamespaceID, p.t.ByTenant
 	base, release, err := p.store.Ensure(ctx, src, p.progress)
 	if err != nil && ctx.Err() == nil {
 		if prob := problem.From(err); prob.Field == "" || !strings.HasPrefix(prob.Field, "config.") {

@@ -87,7 +87,7 @@ var rules = []rule{
 		why: "tests and tools are not part of the product"},
 
 	// Packages that must stay small.
-	{from: []string{"internal/lib/atomicfile", "internal/lib/distro", "internal/lib/linklocal"}, forbid: []string{"module", "lib:"},
+	{from: []string{"internal/lib/atomicfile", "internal/lib/distro"}, forbid: []string{"module", "lib:"},
 		why: "external driver plugins link them, so they must have no dependencies"},
 	{from: []string{"internal/workload/tasktool"}, forbid: []string{"module"}, except: []string{"internal/lib/filecopy", "internal/lib/reexec"},
 		why: "agents copy the tool into tasks"},
@@ -142,7 +142,7 @@ var rules = []rule{
 		why: "it reads registries for VM images, imports and policies, and builds test images; nodes pull container images with containerd's client"},
 	{but: []string{"server/internal/core/api/internal/distribution"}, forbid: []string{"lib:cuelabs.dev/go/oci"},
 		why: "one package serves the OCI distribution API"},
-	{from: []string{"internal/image/ocirepo", "drivers/egress"}, forbid: []string{"module"}, except: []string{"internal/lib/linklocal", "proto", "problem"},
+	{from: []string{"internal/image/ocirepo", "drivers/egress"}, forbid: []string{"module"}, except: []string{"proto", "problem"},
 		why: "servers share these packages with the CLI and with drivers"},
 	{but: []string{"drivers/container"}, forbid: []string{"lib:github.com/containerd/containerd"},
 		why: "only the container driver talks to containerd"},

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -26,7 +27,7 @@ type pinnedBase struct {
 
 // fetchShared fetches rs, or joins a fetch in progress. The base stays pinned until every caller has released it.
 func (s *Store) fetchShared(ctx context.Context, rs *resolvedSource, progress Progress) (*Base, func(), error) {
-	p, leave, err := s.flights.Do(ctx, rs.ref+rs.version+rs.Format, progress, func(ctx context.Context, report func(string)) (pinnedBase, error) {
+	p, leave, err := s.flights.Do(ctx, rs.ref+rs.version+rs.Format+strconv.FormatBool(rs.ByTenant), progress, func(ctx context.Context, report func(string)) (pinnedBase, error) {
 		base, release, err := s.fetch(ctx, rs, report)
 		if err != nil {
 			return pinnedBase{}, err

@@ -74,6 +74,8 @@ type Source struct {
 	// Namespace and NamespaceID are those of the task. Namespace is empty only if the servers have
 	// resolved and authorized Ref.
 	Namespace, NamespaceID string
+	// ByTenant applies the URL policy for tenants.
+	ByTenant bool
 }
 
 // Base is a read-only image in the store.

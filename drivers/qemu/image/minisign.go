@@ -60,7 +60,7 @@ func (s *Store) checkSignature(ctx context.Context, rs *resolvedSource, d *downl
 
 // fetchSignature downloads the signature that rs.Signature refers to.
 func (s *Store) fetchSignature(ctx context.Context, rs *resolvedSource, path string) (string, error) {
-	o, err := s.origin(Source{Ref: rs.Signature, Dir: rs.Dir})
+	o, err := s.origin(Source{Ref: rs.Signature, Dir: rs.Dir, ByTenant: rs.ByTenant})
 	if err != nil {
 		return "", err
 	}

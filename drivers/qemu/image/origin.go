@@ -33,16 +33,19 @@ var clusterName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,126}(@sha256:[0-9a-
 
 // origin parses a source.
 func (s *Store) origin(src Source) (origin, error) {
-	ref := src.Ref
+	ref, client := src.Ref, s.client
+	if src.ByTenant {
+		client = s.tenantClient
+	}
 	switch scheme, _, _ := strings.Cut(ref, "://"); {
 	case scheme == "http" || scheme == "https":
 		u, err := url.Parse(ref)
 		if err != nil || u.Host == "" {
 			return nil, problem.New(problem.Invalid, "image", "invalid URL %q", ref)
 		}
-		return &httpOrigin{client: s.client, url: u}, nil
+		return &httpOrigin{client: client, url: u}, nil
 	case scheme == "oci":
-		return newOCI(strings.TrimPrefix(ref, "oci://"), s.client.Transport)
+		return newOCI(strings.TrimPrefix(ref, "oci://"), client.Transport)
 	case scheme != ref:
 		return nil, problem.New(problem.Invalid, "image", "unsupported image source %q", ref).
 			WithRemedy("use http, https, oci, a path, or a name in the cluster's store")

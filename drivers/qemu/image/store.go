@@ -28,9 +28,10 @@ import (
 //	refs/<hash of a source>.json          a source's content at its last fetch, or a namespace's access to a base
 //	temp/                                 incomplete files; emptied by New
 type Store struct {
-	cfg    Config
-	keys   []minisign.PublicKey
-	client *http.Client
+	cfg  Config
+	keys []minisign.PublicKey
+	// Operators and tenants share no connection, because the URL policy applies when one is opened.
+	client, tenantClient *http.Client
 
 	// mu guards pins and the names in bases/. It is held for a rename, stat or
 	// removal, never for slow I/O.
@@ -53,7 +54,7 @@ func New(cfg Config) (*Store, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{cfg: cfg, client: newClient(cfg.Egress), pins: map[string]int{}}
+	s := &Store{cfg: cfg, client: newClient(cfg.Egress), tenantClient: newClient(cfg.Egress.For(true)), pins: map[string]int{}}
 	s.flights.Release = func(p pinnedBase) { p.release() }
 	for i, text := range cfg.Keys {
 		key, err := parseKey(text)

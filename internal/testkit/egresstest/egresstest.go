@@ -35,7 +35,7 @@ func Run(t *testing.T, fetch func(*testing.T, *egress.Policy) error) {
 			if n.reached.Load() != allowed {
 				t.Fatalf("link-local address dialed: %t (error: %v)", n.reached.Load(), err)
 			}
-			if !allowed && (!problem.Is(err, problem.Invalid) || !strings.Contains(problem.From(err).Remedy, "agent.fetch.allow_addresses")) {
+			if !allowed && (!problem.Is(err, problem.Invalid) || !strings.Contains(problem.From(err).Remedy, "allow_addresses")) {
 				t.Errorf("got %v, want a permanent error that names the setting", err)
 			}
 		})

@@ -16,7 +16,9 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/outbound"
 	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/health/deliver"
 	"github.com/berthd/berth/server/internal/security/acl"
 )
@@ -213,9 +215,9 @@ func (n *notifier) active(record *berthv1.NotificationStatus) (all []*berthv1.He
 
 // destination returns where a notification sends its messages, with its secrets.
 func (s *service) destination(r *berthv1.Resource, spec *berthv1.Notification) (deliver.Destination, error) {
-	to := deliver.Destination{Spec: spec}
+	view := s.Store.View()
+	to := deliver.Destination{Spec: spec, Egress: outbound.Policy(view, tenantChoosesAddress(view, r, spec))}
 	if name := spec.GetCredentials(); name != "" {
-		view := s.Store.View()
 		v, err := s.Keyring.Decrypt(view, view.Variable(r.GetNamespace(), name))
 		if err != nil {
 			return to, fmt.Errorf("reading variable %s: %w", name, err)
@@ -225,6 +227,13 @@ func (s *service) destination(r *berthv1.Resource, spec *berthv1.Notification) (
 		to.Credentials = v.GetItems()
 	}
 	return to, to.Check()
+}
+
+// tenantChoosesAddress reports whether a tenant can decide where a notification sends its messages. The
+// members of a project can replace a URL in a variable, even if an operator has created the notification.
+func tenantChoosesAddress(view *state.View, r *berthv1.Resource, spec *berthv1.Notification) bool {
+	inVariable := spec.GetType() != healthkind.NotifyMail && spec.GetUrl() == ""
+	return r.GetByTenant() || inVariable && spec.GetScope() != healthkind.ScopeCluster && view.Authority() != nil
 }
 
 func (s *service) TestNotification(ctx context.Context, q *berthv1.TestNotificationRequest) (*berthv1.TestNotificationResponse, error) {

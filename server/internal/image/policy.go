@@ -98,6 +98,7 @@ func (a *Service) CheckPackSource(ctx context.Context, namespace, reference, aut
 	}
 	config := &structpb.Struct{Fields: map[string]*structpb.Value{"image": structpb.NewStringValue(reference), "auth_variable": structpb.NewStringValue(authVariable)}}
 	job := &berthv1.Job{Namespace: namespace, Name: "pack", Groups: []*berthv1.Group{{Name: "pack", Tasks: []*berthv1.Task{{Name: "source", Driver: "container", Config: config}}}}}
+	job.ByTenant = rpc.IsTenant(ctx)
 	_, warnings, err := a.imagePolicies.Admit(ctx, a.Store.View(), job, imagepolicy.Options{})
 	if err != nil {
 		p := *problem.From(feature.FirstCause(err))

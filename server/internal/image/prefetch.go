@@ -75,7 +75,9 @@ func (s imageService) jobToPrefetch(ctx context.Context, view *state.View, q *be
 	case view.Namespace(namespace) == nil:
 		return nil, problem.New(problem.NotFound, "namespace", "namespace %.80q not found", namespace)
 	case q.GetImage() != "":
-		job, err = jobOfImage(view, namespace, q)
+		if job, err = jobOfImage(view, namespace, q); err == nil {
+			job.ByTenant = rpc.IsTenant(ctx)
+		}
 	case q.GetDriver()+q.GetAuthVariable()+q.GetChecksum() != "":
 		return nil, problem.New(problem.Invalid, "job", "driver, auth_variable and checksum apply only to an image; a job has its own")
 	case job == nil:

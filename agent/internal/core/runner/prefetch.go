@@ -22,7 +22,7 @@ func (m *Manager) Prefetch(ctx context.Context, order *berthv1.PrefetchOrder, pr
 			}
 			err := puller.PullImages(ctx, &drivers.Task{
 				Namespace: namespace, NamespaceID: order.GetJob().GetNamespaceId(), Job: order.GetJob().GetName(), Group: g.GetName(), Name: task.GetName(), Config: task.GetConfig(),
-				Variables: variables{m.cfg.Catalog, namespace}, Peers: m.peersOf(namespace, task),
+				Variables: variables{m.cfg.Catalog, namespace}, Peers: m.peersOf(namespace, task), ByTenant: order.GetJob().GetByTenant(),
 			}, progress)
 			if err != nil {
 				return err

@@ -51,7 +51,7 @@ func (h Hook) fetch(ctx context.Context, t *hook.Task, i int) error {
 		return err
 	}
 	fetched, err := artifact.Fetch(ctx, artifact.Request{
-		Artifact: a, TaskDir: t.Resolved.Dirs.Task, Private: records, User: t.Resolved.User, Egress: h.Egress,
+		Artifact: a, TaskDir: t.Resolved.Dirs.Task, Private: records, User: t.Resolved.User, Egress: h.Egress.For(t.Job.GetByTenant()),
 		Progress: func(message string) { t.Progress("fetching", message) },
 	})
 	if err != nil || !fetched {

@@ -34,9 +34,9 @@ const (
 func (s *Store) lazyLabel() string { return "containerd.io/gc.ref.snapshot." + s.cfg.LazySnapshotter }
 
 // wantsLazy reports whether a pull should try the remote snapshotter, which has neither a task's
-// credentials nor access to the cluster's store.
+// credentials nor access to the cluster's store, and does not apply the URL policy for tenants.
 func (s *Store) wantsLazy(ctx context.Context, src source) bool {
-	return s.cfg.LazySnapshotter != "" && !requester(ctx).Eager && !src.isPrivate()
+	return s.cfg.LazySnapshotter != "" && !requester(ctx).Eager && !requester(ctx).ByTenant && !src.isPrivate()
 }
 
 // mountLazily has the remote snapshotter mount all layers of an image whose metadata is stored.

@@ -2,6 +2,7 @@ package image
 
 import (
 	"context"
+	"strconv"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
@@ -30,8 +31,9 @@ func (src source) isPrivate() bool {
 
 // flightKey keeps tasks with different access from sharing a pull and its failure.
 func (src source) flightKey(r Requester) string {
+	key := src.name + "\x00" + strconv.FormatBool(r.ByTenant)
 	if !src.isPrivate() {
-		return src.name
+		return key
 	}
-	return strings.Join([]string{src.name, r.Namespace, src.login.Username, src.login.Password}, "\x00")
+	return strings.Join([]string{key, r.Namespace, src.login.Username, src.login.Password}, "\x00")
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/containerd/errdefs"
 	dockerconfig "github.com/docker/cli/cli/config"
 	"github.com/docker/cli/cli/config/types"
+
+	"github.com/berthd/berth/drivers/egress"
 )
 
 // hosts returns the endpoints of a registry in the order in which they are tried.
@@ -23,7 +25,7 @@ func (s *Store) hosts(ctx context.Context, src source, registry string) ([]docke
 	if slices.Contains(s.cfg.PlainHTTP, registry) {
 		scheme = "http"
 	}
-	hosts, err := s.endpoints(ctx, src, scheme, registry)
+	hosts, err := s.registryEndpoints(ctx, src, scheme, registry)
 	if err != nil || s.cfg.Mirrors[registry] == "" {
 		return hosts, err
 	}
@@ -31,7 +33,7 @@ func (s *Store) hosts(ctx context.Context, src source, registry string) ([]docke
 	if err != nil {
 		return nil, err
 	}
-	mirrors, err := s.endpoints(ctx, src, u.Scheme, u.Host)
+	mirrors, err := s.endpoints(ctx, src, s.cfg.Egress, u.Scheme, u.Host)
 	if prefix := strings.Trim(u.Path, "/"); prefix != "" {
 		for i := range mirrors {
 			mirrors[i].Path = path.Join("/", prefix)
@@ -58,7 +60,27 @@ func parseMirror(mirror string) (*url.URL, error) {
 	return u, nil
 }
 
-func (s *Store) endpoints(ctx context.Context, src source, scheme, host string) ([]docker.RegistryHost, error) {
+// registryEndpoints returns the endpoints of the registry that an image names. The URL policy for tenants
+// does not apply to the other hosts that the operator has listed in the registry's hosts.toml.
+func (s *Store) registryEndpoints(ctx context.Context, src source, scheme, registry string) ([]docker.RegistryHost, error) {
+	hosts, err := s.endpoints(ctx, src, s.cfg.Egress, scheme, registry)
+	if err != nil || !requester(ctx).ByTenant {
+		return hosts, err
+	}
+	restricted, err := s.endpoints(ctx, src, s.cfg.Egress.For(true), scheme, registry)
+	if _, dirErr := s.certsDir(registry); err != nil || dirErr != nil || len(restricted) != len(hosts) {
+		return restricted, err
+	}
+	named, _ := docker.DefaultHost(registry) // never fails
+	for i := range hosts {
+		if hosts[i].Host != named {
+			restricted[i] = hosts[i]
+		}
+	}
+	return restricted, nil
+}
+
+func (s *Store) endpoints(ctx context.Context, src source, policy *egress.Policy, scheme, host string) ([]docker.RegistryHost, error) {
 	return hostconfig.ConfigureHosts(ctx, hostconfig.HostOptions{
 		DefaultScheme: scheme,
 		HostDir:       s.certsDir,
@@ -70,7 +92,7 @@ func (s *Store) endpoints(ctx context.Context, src source, scheme, host string) 
 		},
 		UpdateClient: func(c *http.Client) error {
 			if t, ok := c.Transport.(*http.Transport); ok { // otherwise an earlier call guarded and wrapped it
-				s.cfg.Egress.Guard(t)
+				policy.Guard(t)
 			}
 			c.Transport = &transport{next: c.Transport, stallTimeout: s.cfg.StallTimeout}
 			return nil

@@ -22,6 +22,8 @@ type Requester struct {
 	Peers drivers.BlobFetcher
 	// Eager disables lazy loading.
 	Eager bool
+	// ByTenant applies the URL policy for tenants.
+	ByTenant bool
 }
 
 type requesterKey struct{}

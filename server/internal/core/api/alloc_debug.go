@@ -34,7 +34,7 @@ func (a *API) prepareDebug(ctx context.Context, start *berthv1.ExecStart) error 
 	pull, err := a.backend.OpenAlloc(ctx, &start.AllocId, nil, rpc.EveryTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Prefetch{Prefetch: &berthv1.PrefetchOrder{
 		Namespace: job.GetNamespace(),
 		Job: &berthv1.Job{
-			Namespace: job.GetNamespace(), NamespaceId: job.GetNamespaceId(), Name: job.GetName(),
+			Namespace: job.GetNamespace(), NamespaceId: job.GetNamespaceId(), Name: job.GetName(), ByTenant: job.GetByTenant() || rpc.IsTenant(ctx),
 			Groups: []*berthv1.Group{{Name: alloc.GetGroup(), Tasks: []*berthv1.Task{task}}},
 		},
 	}}})

@@ -126,7 +126,7 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 func (s jobService) proposeJob(ctx context.Context, r registration, check bool, checkRevision uint64) (*berthv1.RegisterJobResponse, error) {
 	job, now := proto.CloneOf(r.job), time.Now()
 	clearServerSet(job)
-	job.UnixUser, job.Slurm = r.job.GetUnixUser(), r.job.GetSlurm() // set by admission
+	job.UnixUser, job.Slurm, job.ByTenant = r.job.GetUnixUser(), r.job.GetSlurm(), r.job.GetByTenant() // set by admission
 	job.Source, job.Restore, job.UpdatedBy = r.job.GetSource(), r.restore, r.updatedBy
 	job.Version, job.RevertedTo = r.stored.GetVersion()+1, r.revertedTo
 	job.SubmitTime, job.ModifiedBy = timestamppb.New(now), s.a.author(ctx)

@@ -3,18 +3,15 @@
 package outbound
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"net"
 	"net/http"
-	"net/netip"
 	"strings"
-	"syscall"
 
-	"github.com/berthd/berth/internal/lib/linklocal"
-	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // MaxResponse limits the bytes of a response's body, and separately of its header.
@@ -24,22 +21,12 @@ const MaxResponse = 64 << 10
 // and "password", and optionally "ca". It uses no proxy and keeps no connection open.
 func Client(credentials map[string]string) (*http.Client, error) { return ClientWith(nil, credentials) }
 
-// DialFunc opens a connection.
-type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
-
-// Dial is a DialFunc that applies the URL policy to each address that a name resolves to.
-func Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return CheckAddress(address) }}
-	return dialer.DialContext(ctx, network, address)
-}
-
-// CheckAddress applies the URL policy to an IP address with a port.
-func CheckAddress(address string) error {
-	target, err := netip.ParseAddrPort(address)
-	if linklocal.Contains(target.Addr()) {
-		return problem.New(problem.Invalid, "", "%s is a link-local or metadata address", target.Addr())
+// Policy returns the URL policy for the requests that a server sends for a tenant, or for an operator.
+func Policy(view *state.View, tenant bool) *egress.Policy {
+	rules := func() egress.Rules {
+		return egress.NewRules(securitykind.EgressStatus(view.Resource(securitykind.EgressPolicyRef())))
 	}
-	return err
+	return (&egress.Policy{Rules: rules}).For(tenant)
 }
 
 // TLSConfig returns a configuration that trusts the item "ca" of a variable, or else the host's roots.
@@ -54,7 +41,7 @@ func TLSConfig(credentials map[string]string) (*tls.Config, error) {
 }
 
 // ClientWith is like Client, and connects with dial unless that is nil.
-func ClientWith(dial DialFunc, credentials map[string]string) (*http.Client, error) {
+func ClientWith(dial egress.DialFunc, credentials map[string]string) (*http.Client, error) {
 	config, err := TLSConfig(credentials)
 	if err != nil {
 		return nil, err

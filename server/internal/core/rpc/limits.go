@@ -14,8 +14,11 @@ import (
 
 // LimitsOf returns the limits that apply to the caller in a namespace, or nil.
 func LimitsOf(ctx context.Context, view *state.View, namespace string) *berthv1.Limits {
-	return securitykind.LimitsFor(view.Resource, namespace, PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0)
+	return securitykind.LimitsFor(view.Resource, namespace, IsTenant(ctx))
 }
+
+// IsTenant reports whether the caller lacks the capability cluster-write.
+func IsTenant(ctx context.Context) bool { return PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0 }
 
 // CheckCount refuses one more object of a kind if its namespace has reached the limit.
 func CheckCount[T any](ctx context.Context, view *state.View, kind, namespace string, existing iter.Seq[T]) error {

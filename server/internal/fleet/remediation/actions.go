@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/outbound"
@@ -40,7 +41,7 @@ func (t *term) send(ctx context.Context, view *state.View, in *berthv1.Incident,
 		if err != nil {
 			return err
 		}
-		return callWebhook(ctx, step.GetStep().GetUrl(), token, key, in)
+		return callWebhook(ctx, outbound.Policy(view, false), step.GetStep().GetUrl(), token, key, in)
 	}
 	return problem.New(problem.Unsupported, "", "unknown action %q", action)
 }
@@ -72,7 +73,7 @@ func (t *term) token(view *state.View, credentials string) (string, error) {
 }
 
 // callWebhook posts an incident. It follows no redirect, and never reads the response's body.
-func callWebhook(ctx context.Context, url, token, key string, in *berthv1.Incident) error {
+func callWebhook(ctx context.Context, policy *egress.Policy, url, token, key string, in *berthv1.Incident) error {
 	body, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(in)
 	if err != nil {
 		return err
@@ -88,7 +89,7 @@ func callWebhook(ctx context.Context, url, token, key string, in *berthv1.Incide
 	if token != "" {
 		request.Header.Set("Authorization", "Bearer "+token)
 	}
-	transport := &http.Transport{DialContext: outbound.Dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
+	transport := &http.Transport{DialContext: policy.DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err

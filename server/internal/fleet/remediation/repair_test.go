@@ -1,9 +1,11 @@
 package remediation
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -13,9 +15,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/core/outbound"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 )
 
@@ -234,7 +236,7 @@ func TestWebhook(t *testing.T) {
 	}))
 	defer server.Close()
 	for path, want := range map[string]string{"/ok": "true false", "/busy": "false false", "/moved": "false true", "/denied": "false true"} {
-		err := callWebhook(t.Context(), server.URL+path, "secret", "key", &berthv1.Incident{NodeName: "n1"})
+		err := callWebhook(t.Context(), nil, server.URL+path, "secret", "key", &berthv1.Incident{NodeName: "n1"})
 		if got := fmt.Sprint(err == nil, nodeops.Permanent(err)); got != want {
 			t.Errorf("%s: %v", path, err)
 		}
@@ -244,10 +246,11 @@ func TestWebhook(t *testing.T) {
 	}
 }
 
-// CheckAddress only compares text; the test opens no connection.
+// The policy's dialer is a fake, so the test opens no connection.
 func TestURLPolicy(t *testing.T) {
-	for address, blocked := range map[string]bool{"169.254.7.7:80": true, "[::ffff:169.254.7.7]:80": true, "[fe80::7%x]:80": true, "192.0.2.1:80": false} {
-		if err := outbound.CheckAddress(address); nodeops.Permanent(err) != blocked {
+	policy := &egress.Policy{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }}
+	for address, blocked := range map[string]bool{"169.254.7.7:80": true, "[::ffff:169.254.7.7]:80": true, "192.0.2.1:80": false} {
+		if err := callWebhook(t.Context(), policy, "http://"+address, "", "key", &berthv1.Incident{}); err == nil || nodeops.Permanent(err) != blocked {
 			t.Errorf("%s: %v", address, err)
 		}
 	}

@@ -19,7 +19,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/health/healthkind"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/outbound"
 )
@@ -31,6 +33,8 @@ const timeout = 15 * time.Second
 type Destination struct {
 	Spec        *berthv1.Notification
 	Credentials map[string]string
+	// Egress restricts the destination's address.
+	Egress *egress.Policy
 	// Active lists all unresolved problems, for an Alertmanager.
 	Active []*berthv1.HealthProblem
 }
@@ -90,8 +94,11 @@ func (d Destination) send(ctx context.Context, m *berthv1.NotificationMessage) (
 	dns, unresolved := errors.AsType[*net.DNSError](err)
 	untrusted, isTLS := errors.AsType[*tls.CertificateVerificationError](err)
 	network, unreachable := errors.AsType[*net.OpError](err)
+	blocked, isBlocked := errors.AsType[*problem.Error](err)
 	switch spec := d.Spec.GetMail(); {
 	case err == nil || errors.Is(err, ErrPartial):
+	case isBlocked:
+		return blocked
 	case ctx.Err() != nil && strings.HasSuffix(spec.GetServer(), ":465") && spec.GetTls() != "implicit":
 		return fmt.Errorf(`the destination did not respond within %s; port 465 usually needs tls = "implicit"`, timeout)
 	case ctx.Err() != nil:
@@ -142,13 +149,13 @@ func (d Destination) request(ctx context.Context, m *berthv1.NotificationMessage
 		req.Header.Set("Content-Type", "application/json")
 		req.Header.Set("Idempotency-Key", m.GetId())
 	}
-	client, err := outbound.ClientWith(outbound.Dial, d.Credentials)
+	client, err := outbound.ClientWith(d.Egress.DialContext, d.Credentials)
 	if err != nil {
 		return err
 	}
 	resp, err := client.Do(req)
-	_, unreachable := errors.AsType[*net.OpError](err)
-	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); unreachable || untrusted {
+	if errors.As(err, new(*net.OpError)) || errors.As(err, new(*net.DNSError)) || errors.As(err, new(*problem.Error)) ||
+		errors.As(err, new(*tls.CertificateVerificationError)) {
 		return err
 	} else if err != nil { // it would quote what another protocol's server has sent
 		return errors.New("the destination sent no valid HTTP response")

@@ -99,7 +99,7 @@ func (d Destination) mailClient(ctx context.Context) (*mail.Client, error) {
 	}
 	config.ServerName, _, _ = net.SplitHostPort(spec.GetServer()) // it was validated
 	dial := func(dialing context.Context, network, _ string) (net.Conn, error) {
-		conn, err := outbound.Dial(dialing, network, spec.GetServer())
+		conn, err := d.Egress.DialContext(dialing, network, spec.GetServer())
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/outbound"
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
@@ -22,10 +23,12 @@ type subject struct {
 	image, authVariable string
 	// running is the digest that instances of an existing job report, or "".
 	running string
+	// byTenant is Job.by_tenant.
+	byTenant bool
 }
 
 func subjectOf(job *berthv1.Job, t *berthv1.Task) subject {
-	s := subject{namespace: job.GetNamespace(), driver: t.GetDriver()}
+	s := subject{namespace: job.GetNamespace(), driver: t.GetDriver(), byTenant: job.GetByTenant()}
 	if config := t.GetConfig().GetFields(); s.driver == containerDriver {
 		s.image, s.authVariable = config["image"].GetStringValue(), config["auth_variable"].GetStringValue()
 	}
@@ -91,7 +94,7 @@ func (c *Checker) open(view *state.View, s subject) (ocirepo.Repository, error) 
 	if stored, ok := berthv1.ParseStoreImage(s.image); ok && stored.Namespace != s.namespace {
 		return nil, problem.New(problem.Denied, "", "the image belongs to another namespace")
 	}
-	var o ocirepo.Options
+	o := ocirepo.Options{Guard: outbound.Policy(view, s.byTenant).Guard}
 	if s.authVariable != "" {
 		v, err := c.cfg.Decrypt(view, view.Variable(s.namespace, s.authVariable))
 		if err != nil {

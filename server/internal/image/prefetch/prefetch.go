@@ -68,7 +68,7 @@ type Target struct {
 // Order returns the target's order for a job.
 func (t Target) Order(job *berthv1.Job) *berthv1.StreamOrder {
 	return &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Prefetch{Prefetch: &berthv1.PrefetchOrder{
-		Namespace: job.GetNamespace(), Job: &berthv1.Job{Namespace: job.GetNamespace(), Name: job.GetName(), Groups: t.Groups},
+		Namespace: job.GetNamespace(), Job: &berthv1.Job{Namespace: job.GetNamespace(), Name: job.GetName(), Groups: t.Groups, ByTenant: job.GetByTenant()},
 	}}}
 }
 

@@ -42,7 +42,7 @@ func Admit(view *state.View, r *berthv1.Resource, built *berthv1.Job) (*berthv1.
 			WithRemedy("purge that job, or choose another name")
 	}
 	job := jobspec.Canonicalize(built)
-	job.Owner = r.AsOwner()
+	job.Owner, job.ByTenant = r.AsOwner(), r.GetByTenant() && view.FeatureLevel() >= securitykind.EgressPolicy.Since
 	limits := securitykind.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant())
 	if limits == nil {
 		return job, nil
