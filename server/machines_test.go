@@ -85,7 +85,7 @@ func TestRestoreQuarantinesOperations(t *testing.T) {
 	s.want(s.cluster.Save(s.ctx, &snapshot), "")
 
 	dir := t.TempDir()
-	s.want(Seed(dir, bytes.NewReader(snapshot.Bytes())), "")
+	orPanic(Seed(dir, bytes.NewReader(snapshot.Bytes())))
 	survivor, seeded, err := OpenSurvivor(s.ctx, dir)
 	s.want(err, "")
 	s.want(survivor.Close(), "")
@@ -105,14 +105,8 @@ func TestRestoreDoesNotResumeAVolumeDeletion(t *testing.T) {
 	store.Update(1, time.Now(), func(tx *state.Tx) {
 		tx.PutVolume(&berthv1.Volume{Namespace: "default", Name: "data", NodeId: "n1", Status: berthv1.Volume_deleting, Intent: &berthv1.VolumeIntent{}})
 	})
-	var snapshot, amended bytes.Buffer
-	if err := store.View().Write(&snapshot); err != nil {
-		t.Fatal(err)
-	}
-	if !orPanic(amendSnapshot(&snapshot, &amended)) {
-		t.Fatal("the snapshot was not amended")
-	}
-	if v := orPanic(state.Read(&amended)).View().Volume("default", "data", "n1"); v == nil || v.GetIntent() != nil {
+	distrust(store)
+	if v := store.View().Volume("default", "data", "n1"); v == nil || v.GetIntent() != nil {
 		t.Errorf("after a restore: %v", v)
 	}
 }

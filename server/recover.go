@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"time"
 
 	"github.com/hashicorp/raft"
 
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/consensus"
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/image/imagestore"
+	"github.com/berthd/berth/server/internal/security/restored"
 )
 
 // OpenSurvivor opens a stopped server's data directory for recovery and returns the state stored there.
@@ -31,9 +34,14 @@ func OpenSurvivor(ctx context.Context, dataDir string) (*consensus.Survivor, *st
 	return survivor, replay.store.View(), nil
 }
 
-// Seed fills a new server's data directory with the state of a snapshot file.
-func Seed(dataDir string, snapshot io.Reader) error {
-	return consensus.Seed(dataDir, snapshot, seedFSM{newReplayFSM()})
+// Seed fills a new server's data directory with the state of a snapshot file. It returns the credentials
+// that are disabled until an administrator confirms them.
+func Seed(dataDir string, snapshot io.Reader) ([]*berthv1.UnconfirmedCredential, error) {
+	seed := seedFSM{newReplayFSM()}
+	if err := consensus.Seed(dataDir, snapshot, seed); err != nil {
+		return nil, err
+	}
+	return restored.Unconfirmed(seed.store.View(), time.Now()), nil
 }
 
 // SeedImages adds files to the image store in the data directory of a stopped server. read calls add

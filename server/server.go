@@ -84,7 +84,7 @@ func New(cfg Config) (*Server, error) {
 	raftConfig.FSM = machine
 	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
-	raftConfig.CheckSnapshot, raftConfig.AmendSnapshot = s.checkSnapshot, amendSnapshot
+	raftConfig.CheckSnapshot, raftConfig.AmendSnapshot = s.checkSnapshot, s.amendSnapshot
 	raftConfig.FeatureLevel = berthv1.FeatureLevel()
 	raftConfig.MinFeatureLevel = func() uint32 { return max(s.store.FeatureLevel(), state.MinFeatureLevel) }
 	if s.consensus, err = consensus.New(raftConfig); err != nil {

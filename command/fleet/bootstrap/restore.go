@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
 )
 
@@ -48,7 +49,8 @@ func initFromBackup(ctx context.Context, a *cli.App, host *enroll.Host, f *initF
 	if err := host.SaveServer(ctx, keys); err != nil {
 		return err
 	}
-	if err := seedServer(host, source.File); err != nil {
+	unconfirmed, err := seedServer(host, source.File)
+	if err != nil {
 		return problem.New(problem.Invalid, host.Config.DataDir, "cannot store the backup's state: %w", err).
 			WithRemedy("fix the cause, and run the command again with an empty -data-dir and -config-dir")
 	}
@@ -58,8 +60,8 @@ func initFromBackup(ctx context.Context, a *cli.App, host *enroll.Host, f *initF
 		return err
 	}
 	printNextStep(a, host, false)
-	a.Printf("\nKeep the previous servers stopped. Agents reconnect if agent.servers includes this server.\n")
-	return nil
+	a.Printf("\nKeep the previous servers stopped. Agents reconnect if agent.servers includes this server, once you have confirmed their nodes.\n")
+	return operator.PrintUnconfirmed(a, unconfirmed)
 }
 
 // restoreWrapping drops the backup's key service, or tests it before anything is written.
@@ -90,15 +92,15 @@ func openBackup(a *cli.App, source *operator.Source, f *initFlags) (content *sna
 	return content, keys, server.CheckKeys(content.View, keys)
 }
 
-func seedServer(host *enroll.Host, backup string) error {
+func seedServer(host *enroll.Host, backup string) ([]*berthv1.UnconfirmedCredential, error) {
 	f, err := os.Open(backup)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer f.Close()
 	_, state, err := operator.SplitBackup(f, backup)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	return server.Seed(filepath.Join(host.Config.DataDir, "server"), state)
 }

@@ -28,6 +28,8 @@ func certStatus(cert *berthv1.NodeCertificate) string {
 	switch {
 	case cert.GetRevoked():
 		return "revoked"
+	case cert.GetUnconfirmed():
+		return "unconfirmed"
 	case cert.GetExpireTime() == nil:
 		return "none"
 	case cert.GetExpireTime().AsTime().Before(time.Now()):

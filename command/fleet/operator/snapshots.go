@@ -58,7 +58,8 @@ func (a *app) snapshotRestore() *cobra.Command {
 	var flags SourceFlags
 	var yes bool
 	cmd := a.Remote("restore SOURCE", "Restore the cluster state from a snapshot, or the state and the images from a backup",
-		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+SourceHelp,
+		"All changes since the snapshot are lost, except revocations and password changes. In another cluster, the snapshot's credentials are disabled until you confirm them. "+
+			"Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+SourceHelp,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			source, err := OpenSource(ctx, a.App, args[0], flags)
 			if err != nil {
@@ -81,6 +82,11 @@ func (a *app) snapshotRestore() *cobra.Command {
 			return a.Show(r, func() error {
 				if source.Backup != nil {
 					a.Printf("Restored %s from %s.\n", ui.Count(restored, "missing image file"), source.Name)
+				}
+				if n := int(r.GetUnconfirmedCredentials()); n > 0 {
+					a.Printf("Disabled %s that may have been revoked after the snapshot. Review with: berth operator snapshot credentials\n", ui.Count(n, "credential"))
+				} else if !flags.imagesOnly {
+					a.Printf("Later revocations and password changes stay in effect.\n")
 				}
 				return nil
 			})

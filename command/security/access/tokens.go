@@ -63,6 +63,8 @@ func tokenStatus(t *berthv1.Token) string {
 		return "revoked " + ui.Ago(t.GetRevokeTime(), now)
 	case !t.ActiveAt(now):
 		return "expired " + ui.Ago(t.GetExpireTime(), now)
+	case t.GetUnconfirmed():
+		return "unconfirmed"
 	}
 	return "expires " + t.EndTime().Local().Format(timeFormat)
 }

@@ -61,6 +61,8 @@ func userState(u *berthv1.User) string {
 	switch {
 	case u.GetDisabled():
 		return "disabled"
+	case u.GetUnconfirmed():
+		return "unconfirmed"
 	case u.GetRemovedFromDirectory():
 		return "removed from the directory"
 	case u.GetSource() == berthv1.User_oidc && u.GetExternalId() == "":

@@ -12,13 +12,13 @@ import (
 )
 
 // Distrust marks the machines of a snapshot as restored before the snapshot becomes the cluster's
-// state, and reports whether there are any. A machine that was free or being deployed when the
+// state. A machine that was free or being deployed when the
 // snapshot was saved may hold data by now, so no machine is rebooted or erased automatically until
 // an operator confirms it.
-func Distrust(store *state.Store) bool {
+func Distrust(store *state.Store) {
 	view, now := store.View(), time.Now()
 	if !view.HasMachines() {
-		return false
+		return
 	}
 	store.Update(view.Revision(), now, func(tx *state.Tx) {
 		for _, stored := range slices.Collect(view.Machines("")) {
@@ -27,7 +27,6 @@ func Distrust(store *state.Store) bool {
 			tx.PutMachine(c.m)
 		}
 	})
-	return true
 }
 
 func (c *change) distrust() {

@@ -177,6 +177,9 @@ func errUnknownToken() error {
 func checkActive(t *berthv1.Token) error {
 	cause := "expired"
 	switch {
+	case t.ActiveAt(time.Now()) && t.GetUnconfirmed():
+		return problem.New(problem.Unauthenticated, "", "token %q is disabled since the cluster was restored from a snapshot", t.GetName()).
+			WithRemedy("ask an administrator to run berth operator snapshot confirm token/%s", t.GetId())
 	case t.ActiveAt(time.Now()):
 		return nil
 	case t.GetRevokeTime() != nil:

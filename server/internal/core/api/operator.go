@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -13,6 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/security/restored"
 )
 
 // chunkSize is the number of file bytes per frame.
@@ -91,7 +93,10 @@ func (s operatorService) RestoreSnapshot(stream grpc.ClientStreamingServer[berth
 		return err
 	}
 	view := s.a.store.View()
-	return stream.SendAndClose(&berthv1.RestoreSnapshotResponse{Revision: view.Revision(), ClusterId: view.ClusterID()})
+	return stream.SendAndClose(&berthv1.RestoreSnapshotResponse{
+		Revision: view.Revision(), ClusterId: view.ClusterID(),
+		UnconfirmedCredentials: uint32(len(restored.Unconfirmed(view, time.Now()))),
+	})
 }
 
 // chunkReader reads the chunks of a stream.

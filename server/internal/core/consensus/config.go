@@ -41,9 +41,8 @@ type Config struct {
 	// called before an operator's restore, because hashicorp/raft exits the process if FSM.Restore
 	// fails then. If it is nil, only the checksum is verified.
 	CheckSnapshot func(io.Reader) error
-	// AmendSnapshot may write a modified state, which is then restored instead of the operator's
-	// snapshot. It reports whether it wrote one. It may be nil.
-	AmendSnapshot func(io.Reader, io.Writer) (bool, error)
+	// AmendSnapshot writes the state that is restored instead of the operator's snapshot. It may be nil.
+	AmendSnapshot func(io.Reader, io.Writer) error
 	Logger        *slog.Logger
 
 	// Listener accepts Raft connections. Run closes it.

@@ -213,9 +213,8 @@ func (c *Consensus) amend(spool *os.File, size int64) (*io.SectionReader, error)
 		return original, nil
 	}
 	tail := io.NewOffsetWriter(spool, size)
-	amended, err := c.conf.AmendSnapshot(bufio.NewReader(io.NewSectionReader(spool, 0, size)), tail)
-	if err != nil || !amended {
-		return original, err
+	if err := c.conf.AmendSnapshot(bufio.NewReader(original), tail); err != nil {
+		return nil, err
 	}
 	written, err := tail.Seek(0, io.SeekCurrent)
 	return io.NewSectionReader(spool, size, written), err

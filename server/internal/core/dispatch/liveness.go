@@ -129,6 +129,10 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 	l.oldest = now
 	for node := range view.Nodes("") {
 		h, ok := l.nodes[node.GetId()]
+		if view.NodeCertificate(node.GetId()).GetUnconfirmed() { // its agent is refused, so its silence means nothing
+			h, ok = lastHeartbeat{at: now.Add(timing.Grace)}, true
+			l.nodes[node.GetId()] = h
+		}
 		if ok {
 			tracked++
 		}

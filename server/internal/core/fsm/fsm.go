@@ -291,6 +291,9 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 		return a.changeAccess(f.AccessChanged)
 	case *berthv1.LogEntry_UserChanged:
 		return a.changeUser(f.UserChanged)
+	case *berthv1.LogEntry_CredentialsConfirmed:
+		a.confirmCredentials(f.CredentialsConfirmed)
+		return nil
 	case *berthv1.LogEntry_TrustChanged:
 		return a.changeTrust(f.TrustChanged)
 	case *berthv1.LogEntry_MachineChanged:

@@ -12,9 +12,9 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
-// Distrust stops the unfinished maintenances of a restored state, and reports whether there are any.
+// Distrust stops the unfinished maintenances of a restored state.
 // They may have completed since the snapshot was saved, and would patch and reboot their hosts again.
-func Distrust(store *state.Store) (changed bool) {
+func Distrust(store *state.Store) {
 	view := store.View()
 	for _, stored := range slices.Collect(view.Resources(fleetkind.Maintenance.Name, "")) {
 		spec, status := fleetkind.Maintenance.Spec(stored), fleetkind.MaintenanceStatus(stored)
@@ -32,8 +32,7 @@ func Distrust(store *state.Store) (changed bool) {
 		if r.Spec = resource.Encode(spec); r.GetStatus() == nil {
 			r.Status = &berthv1.ResourceStatus{Ready: true}
 		}
-		r.Status.Details, changed = resource.Encode(status), true
+		r.Status.Details = resource.Encode(status)
 		store.Update(view.Revision(), time.Now(), func(tx *state.Tx) { tx.PutResource(r) })
 	}
-	return changed
 }

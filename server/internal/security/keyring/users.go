@@ -44,6 +44,19 @@ func (k *Keyring) UserSecrets(view *state.View, r *berthv1.UserRecord) (*berthv1
 	return secrets, proto.Unmarshal(data, secrets)
 }
 
+// ResealUser returns the secrets of a user in one state, encrypted with the keyring of another.
+func (k *Keyring) ResealUser(from, to *state.View, r *berthv1.UserRecord) (*berthv1.Ciphertext, error) {
+	secrets, err := k.UserSecrets(from, r)
+	if err != nil {
+		return nil, err
+	}
+	data, err := proto.Marshal(secrets)
+	if err != nil || len(data) == 0 {
+		return nil, err
+	}
+	return k.sealBytes(to.Keyring(), data, userLabel(r.GetUser()))
+}
+
 // reencryptUser encrypts a user's secrets with the active key.
 func (k *Keyring) reencryptUser(ctx context.Context, view *state.View, stored *berthv1.UserRecord) error {
 	secrets, err := k.UserSecrets(view, stored)

@@ -111,6 +111,9 @@ func (r Rules) checkUser(user *berthv1.User) error {
 		return problem.New(problem.Unauthenticated, "", "the token's user was deleted")
 	case user.GetDisabled():
 		return problem.New(problem.Unauthenticated, "", "user %q is disabled", user.GetName()).WithRemedy("ask an administrator")
+	case user.GetUnconfirmed():
+		return problem.New(problem.Unauthenticated, "", "user %q is disabled since the cluster was restored from a snapshot", user.GetName()).
+			WithRemedy("ask an administrator to run berth operator snapshot confirm user/%s", user.GetName())
 	case user.GetRemovedFromDirectory():
 		return problem.New(problem.Unauthenticated, "", "user %q was removed from the directory, or disabled there", user.GetName()).
 			WithRemedy("ask the directory's administrator")

@@ -99,6 +99,10 @@ func (t *Transport) VerifyPeer(p identity.Principal) error {
 // certificate that is newer than its record or has no record, because this server may lag behind
 // the leader, or the state may come from an older snapshot.
 func checkRevocation(p identity.Principal, record *berthv1.NodeCertificate) error {
+	if record.GetUnconfirmed() {
+		return problem.New(problem.Unauthenticated, "", "the certificate of node %q is disabled since the cluster was restored from a snapshot", p.Name).
+			WithRemedy("run berth operator snapshot confirm node/%s", p.ID)
+	}
 	cause := "was revoked"
 	switch order := pki.JoinTime(p.Certificate).Compare(record.GetJoinTime().AsTime()); {
 	case order > 0, order == 0 && !record.GetRevoked():

@@ -8,14 +8,18 @@ import { listOptions, NoRows, Pager, Search, useList } from "../../components/li
 import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { instant, time } from "../../format";
+import { UnconfirmedCredentials } from "./Unconfirmed";
 
 type Token = Api<"Token">;
 
 /** useNeed returns what managing the listed tokens needs. Users manage their own. */
 const useNeed = () => (useContext(CallerContext)?.token?.login ? undefined : (["admin"] as const));
 
-export const stateOf = (t: Token) =>
-  t.revoke_time ? "revoked" : t.expire_time && instant(t.expire_time) < Date.now() ? "expired" : "active";
+export const stateOf = (t: Token) => {
+  if (t.revoke_time) return "revoked";
+  if (t.expire_time && instant(t.expire_time) < Date.now()) return "expired";
+  return t.unconfirmed ? "unconfirmed" : "active";
+};
 
 const policiesOf = (t: Token) =>
   t.login
@@ -34,6 +38,7 @@ export function Tokens() {
   return (
     <Page title="Tokens" actions={actions}>
       {issued && <IssuedToken issued={issued} onHide={() => setIssued(undefined)} />}
+      <UnconfirmedCredentials />
       <Load query={tokens}>
         {(page) => (
           <div className="card stack">
@@ -72,7 +77,7 @@ export function TokenTable({ tokens }: { tokens: Token[] }) {
         Status: (t) => <Badge status={stateOf(t)} />,
         "Created by": (t) => t.created_by,
         Expires: (t) => time(t.expire_time),
-        Actions: (t) => stateOf(t) === "active" && <Revoke token={t} />,
+        Actions: (t) => ["active", "unconfirmed"].includes(stateOf(t)) && <Revoke token={t} />,
       }}
       sortBy={{ Status: stateOf, Expires: (t) => instant(t.expire_time) }}
     />

@@ -26,6 +26,7 @@ export const unixOf = ({ unix }: User) =>
 
 function stateOf(u: User) {
   if (u.disabled) return "disabled";
+  if (u.unconfirmed) return "unconfirmed";
   if (u.removed_from_directory) return "removed from directory";
   if (u.source === "oidc" && !u.external_id) return "pending";
   if (u.source !== "local" || u.has_password) return "active";

@@ -1,0 +1,77 @@
+// Package restored keeps a snapshot restore from giving back access that was taken away after the snapshot.
+//
+// If the running cluster has continued from the snapshot, a credential or a role survives only where both states have it.
+// Otherwise later revocations are unknown, and the snapshot's credentials are disabled until an administrator confirms them.
+package restored
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
+)
+
+// Reseal returns the secrets of a user in one state, encrypted with the keyring of another.
+type Reseal func(from, to *state.View, user *berthv1.UserRecord) (*berthv1.Ciphertext, error)
+
+// Continues reports whether the running cluster knows what has happened since a snapshot.
+func Continues(live, snapshot *state.View) bool {
+	return live.ClusterID() == snapshot.ClusterID() && live.Revision() >= snapshot.Revision()
+}
+
+// Amend changes the credentials of a snapshot before it replaces the state live, which is empty for a new cluster.
+func Amend(snapshot *state.Store, live *state.View, reseal Reseal, now time.Time) (err error) {
+	old := snapshot.View()
+	snapshot.Update(old.Revision(), now, func(tx *state.Tx) {
+		if Continues(live, old) {
+			err = narrow(tx, old, live, reseal)
+		} else {
+			disable(tx, old, now)
+		}
+		// The administrator who restores the snapshot must not be locked out. These tokens prove root on a server's host.
+		for t := range live.Tokens("") {
+			if t.GetCreatedBy() == "host" && t.ActiveAt(now) && old.Token(t.GetId()).GetRevokeTime() == nil {
+				tx.PutToken(edited(t, func(t *berthv1.Token) { t.CreateRevision, t.ModifyRevision = old.Revision(), old.Revision() }))
+			}
+		}
+	})
+	return err
+}
+
+// disable marks the credentials that work in a snapshot as unconfirmed. It deletes logins and join tokens,
+// which are easier to replace than to review.
+func disable(tx *state.Tx, old *state.View, now time.Time) {
+	for t := range old.Tokens("") {
+		if t.GetLogin() {
+			tx.DeleteToken(t.GetId())
+		} else if t.ActiveAt(now) {
+			tx.PutToken(edited(t, func(t *berthv1.Token) { t.Unconfirmed = true }))
+		}
+	}
+	for r := range old.UserRecords() {
+		tx.PutUser(edited(r, func(r *berthv1.UserRecord) { r.User.Unconfirmed = true }))
+	}
+	for c := range old.NodeCertificates() {
+		if !c.GetRevoked() {
+			tx.PutNodeCertificate(edited(c, func(c *berthv1.NodeCertificate) { c.Unconfirmed = true }))
+		}
+	}
+	for t := range old.JoinTokens() {
+		tx.DeleteJoinToken(t.GetId())
+	}
+}
+
+// edited returns a changed copy of m.
+func edited[T proto.Message](m T, edit func(T)) T {
+	m = proto.CloneOf(m)
+	edit(m)
+	return m
+}
+
+// common returns the items of a that are also in b.
+func common(a, b []string) []string {
+	return slices.DeleteFunc(slices.Clone(a), func(item string) bool { return !slices.Contains(b, item) })
+}
