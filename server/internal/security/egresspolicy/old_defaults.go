@@ -20,8 +20,6 @@ import (
 	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
-	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 const (
@@ -59,7 +57,7 @@ func (f *exceptionFinder) find(r *feature.Report) {
 		}
 	}
 	for _, g := range r.LiveGroups() {
-		if !g.Job.GetByTenant() && g.Job.GetSubmitTime().AsTime().Before(policy.GetCreateTime().AsTime()) && !isOperator(r.View, g.Job.GetModifiedBy()) {
+		if !g.Job.GetByTenant() && g.Job.GetSubmitTime().AsTime().Before(policy.GetCreateTime().AsTime()) && g.ByTenant() {
 			add(g.Problem("egress", "downloads from an address that tenants may no longer reach", "its next version will fail to download", ""), sourcesOf(g.Group))
 		}
 	}
@@ -92,15 +90,6 @@ func (f *exceptionFinder) denied(ctx context.Context, rules egress.Rules, addres
 	}
 	slices.Sort(denied)
 	return slices.Compact(denied)
-}
-
-// isOperator reports whether an author is known to have the capability cluster-write. Berth itself has it.
-func isOperator(view *state.View, author *berthv1.Author) bool {
-	kind, id, _ := strings.Cut(author.GetId(), ":")
-	if kind == "user" {
-		return acl.ForUser(view.User(id), view.Policy).Missing(acl.ClusterWrite) == 0
-	}
-	return author == nil || acl.ForToken(view.Token(id), view.Policy).Missing(acl.ClusterWrite) == 0
 }
 
 // sourcesOf returns the HOST:PORT of a group's artifacts, registries and VM images.

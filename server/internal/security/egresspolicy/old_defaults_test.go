@@ -42,6 +42,7 @@ func TestAddressesToAllowAreListed(t *testing.T) {
 		tx.PutResource(&berthv1.Resource{Kind: kind.Name, Name: kind.FixedName, CreateTime: timestamppb.New(upgrade), CreateRevision: 5, Status: &berthv1.ResourceStatus{Details: rules}})
 		tx.PutResource(&berthv1.Resource{Kind: "notification", Namespace: "default", Name: "hook", ByTenant: true, Spec: resource.Encode(&berthv1.Notification{Url: "http://git.test:8080/x"})})
 		tx.PutToken(&berthv1.Token{Id: "operator", Policies: []string{"operator"}})
+		tx.PutToken(&berthv1.Token{Id: "tenant", Policies: []string{"developer"}})
 		for name, age := range map[string]time.Duration{"tenant": time.Hour, "operator": time.Hour, "new": -time.Hour} {
 			job, err := jobspec.Parse([]byte(usesMirrors), jobspec.Options{})
 			if err != nil {
