@@ -73,6 +73,10 @@ build: console ## Build the static programs berth, berthd and berth-tools into .
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o $(TASK_TOOL) ./$(dir $(TASK_TOOL))
 	$(GO) build -tags shim -trimpath -buildvcs=$(BUILDVCS) -ldflags '$(LDFLAGS)' -o $(BUILD)/ ./cmd/berth ./cmd/berthd ./cmd/berth-tools
 
+.PHONY: check-files
+check-files: ## Build the guest and the image of berth cluster check into .build/check; downloads Debian's kernel
+	$(GO) run ./hack/checkfiles $(shell $(GO) env GOARCH) $(BUILD)/check
+
 .PHONY: nvidia
 nvidia: ## Build the NVIDIA device provider .build/berth-device-nvidia; install it next to berthd
 	@hack/need gcc gcc libc6-dev

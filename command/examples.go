@@ -103,6 +103,7 @@ var examples = map[string][]string{
 
 	"agent":                     {"berth agent -dev", "berth agent -servers 10.0.0.1,10.0.0.2,10.0.0.3 -meta rack=r1"},
 	"server":                    {"berth server -bootstrap-expect 1", "berth server -config /etc/berth.d"},
+	"cluster check":             {"berth cluster check", "berth cluster check -node h3 -json"},
 	"cluster init":              {"berth cluster init -advertise 10.0.0.1"},
 	"cluster token create":      {"berth cluster token create", "berth cluster token create -role server"},
 	"operator snapshot restore": {"berth operator snapshot restore cluster.backup", "berth operator snapshot restore -passphrase-file passphrase.txt -images-only /mnt/backups"},

@@ -20,7 +20,6 @@ func TestDeviceScripts(t *testing.T) {
 		t.Skip(why)
 	}
 	t.Parallel()
-	driverRoot := filepath.Join(root, "nvidia")
 	params := scriptParams(t)
 	params.Dir, params.Cmds = "testdata/devices", maps.Clone(params.Cmds)
 	params.Cmds["expand"] = func(ts *testscript.TestScript, _ bool, args []string) {
@@ -30,6 +29,7 @@ func TestDeviceScripts(t *testing.T) {
 		ts.Setenv(args[0], "127.0.0.1:"+strconv.Itoa(takePorts(1)))
 	}
 	params.Cmds["nvidia-driver"] = func(ts *testscript.TestScript, _ bool, _ []string) {
+		driverRoot := filepath.Join(root, "driver-"+ts.Name())
 		ts.Check(nvmltest.Install(driverRoot))
 		ts.Setenv("DRIVER", driverRoot)
 		ts.Setenv("PATH", driverRoot+"/bin:"+ts.Getenv("PATH"))

@@ -90,9 +90,9 @@ func binary() error {
 		return err
 	}
 	errs := []error{os.Symlink(berth, filepath.Join(bin, "berth"))}
-	for _, name := range []string{"berthd", "berth-tools"} {
+	for _, name := range []string{"berthd", "berth-tools", "check"} {
 		sibling := filepath.Join(filepath.Dir(berth), name)
-		if _, err := os.Stat(sibling); err == nil { // releases up to df3de830 are one program
+		if _, err := os.Stat(sibling); err == nil { // releases up to df3de830 are one program, and check needs make check-files
 			errs = append(errs, os.Symlink(sibling, filepath.Join(bin, name)))
 		}
 	}

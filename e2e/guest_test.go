@@ -26,6 +26,8 @@ func condition(words string) (bool, error) {
 		return err == nil && isFile("/usr/share/AAVMF/AAVMF_CODE.fd"), nil
 	case "released":
 		return released() != "", nil
+	case "check-files":
+		return isFile(bin + "/check"), nil
 	case "uefi":
 		return isFile("/usr/share/OVMF/OVMF_CODE_4M.fd"), nil
 	}

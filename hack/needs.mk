@@ -11,7 +11,7 @@ lab:
 	@for need in 'ip iproute2' 'ethtool ethtool' 'pgrep procps' 'curl curl'; do hack/need $$need; done
 
 .PHONY: qemu
-qemu:
+qemu: check-files
 	@hack/need qemu-system-x86_64 qemu-system-x86
 	@hack/need qemu-img qemu-utils
 	@hack/need /usr/share/OVMF/OVMF_CODE_4M.fd ovmf

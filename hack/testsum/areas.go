@@ -97,6 +97,7 @@ var areas = []area{
 	},
 	{name: "image", tests: "registry", needs: lab + "qemu browser skopeo cosign conformance"},
 	{name: "fleet", tests: "conditions drain maint otlp prometheus rebalance remediation", needs: lab + "haproxy prometheus"},
+	{name: "fleet-check", packages: "internal/fleet/probe server/internal/fleet/clustercheck", needs: lab + "qemu storage"},
 	{name: "fleet-faults", tests: "faults", needs: "utilities qemu containers lab"},
 	{name: "health", tests: "alerts", needs: "utilities prometheus"},
 	{name: "history", needs: "utilities"},

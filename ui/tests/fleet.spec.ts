@@ -106,3 +106,19 @@ test("a rebalancing policy explains its moves, and can be paused", async ({ page
   await button(card(page, "Policy"), "Pause").click();
   await expect(button(card(page, "Policy"), "Resume")).toBeVisible();
 });
+
+test("a button checks the cluster, and shows the report", async ({ page }) => {
+  await page.goto("nodes");
+  await button(page, "Check cluster").click();
+  const report = card(page, "Report");
+  await expect(row(report, "pool local, synced write")).toContainText(/ms.*ms/, { timeout: 120_000 });
+  await expect(report).toContainText("Ended", { timeout: 120_000 });
+  await expect(row(report, "network to the others")).toContainText("b/s");
+  await shot(page, "cluster-check");
+
+  await open(page, "Nodes");
+  await link(page, "n2").click();
+  await button(page, "Check host").click();
+  await expect(report).toContainText("Ended", { timeout: 120_000 });
+  await expect(report.getByRole("columnheader")).toHaveText(["Check", "n2"]);
+});

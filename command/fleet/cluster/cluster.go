@@ -13,9 +13,10 @@ import (
 // Commands returns `berth cluster`.
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
-	return a.Group("cluster", "Create and join secured clusters, and manage their certificates", "",
+	return a.Group("cluster", "Create, join and check clusters, and manage their certificates", "",
 		a.Delegate(program.Daemon, "cluster init", "Create a secured cluster with this host as its first server"),
 		a.Delegate(program.Daemon, "cluster join", "Set up this host as an agent or as another server"),
+		a.check(),
 		a.Group("token", "Manage join tokens", "", a.joinTokenCreate(), a.joinTokenList(), a.joinTokenDelete()),
 		a.Group("cert", "Manage node certificates", "", a.certList(), a.certRevoke()),
 		a.Group("ca", "Manage the certificate authority", "", a.caStatus(), a.caExport(), a.caRotate()),

@@ -36,7 +36,7 @@ func (a *app) maintainStart() *cobra.Command {
 	spec := &berthv1.Maintenance{}
 	var cmd *cobra.Command
 	cmd = a.Remote("start NAME [NODE...]", "Start a maintenance",
-		"Each selected node is drained within the disruption budgets, runs -job, reboots, must stay healthy, runs -verify-job and returns to service. "+
+		"Each selected node is drained within the disruption budgets, runs -job, reboots, must stay healthy, runs -verify-job, passes -check and returns to service. "+
 			"Instances with local volumes stop within their budgets, and start again when their node returns. "+
 			"Both jobs are batch jobs with a parameters block.\n\n"+maintainExitCodes,
 		func(ctx context.Context, c *client.Client, args []string) error {
@@ -62,12 +62,13 @@ func (a *app) maintainStart() *cobra.Command {
 	flags.StringVar(&spec.Job, "job", "", "`job` to run on each drained node")
 	flags.BoolVar(&spec.Reboot, "reboot", false, "reboot each host after the job")
 	flags.StringVar(&spec.VerifyJob, "verify-job", "", "`job` that must succeed before a node returns to service")
+	flags.BoolVar(&spec.Check, "check", false, "require berth cluster check to pass on each node before it returns to service")
 	flags.Uint32Var(&spec.MaxNodes, "max-nodes", 1, "`number` of nodes that may be out of service at a time, all in one rack")
 	flags.DurationVar(&f.drain, "drain-timeout", time.Hour, "`duration` for which a node may wait for its turn, and then drain")
 	flags.BoolVar(&spec.Force, "force", false, "at -drain-timeout, stop the remaining allocations instead of failing")
 	flags.BoolVar(&spec.StopUnmovable, "stop-unmovable", false, "also stop instances that fit on no other node, within their disruption budgets, until their node returns")
 	flags.BoolVar(&spec.IgnoreSystem, "ignore-system", false, "leave system jobs running")
-	flags.DurationVar(&f.job, "job-timeout", time.Hour, "`duration` that each job may take")
+	flags.DurationVar(&f.job, "job-timeout", time.Hour, "`duration` that each job, and the check, may take")
 	flags.DurationVar(&f.reboot, "reboot-timeout", 15*time.Minute, "`duration` that a host may take to reboot, and then to become healthy")
 	flags.DurationVar(&f.stable, "stable-for", 30*time.Second, "`duration` for which a node must stay healthy")
 	flags.BoolVar(&spec.Paused, "paused", false, "only create the maintenance, so that status shows its nodes")

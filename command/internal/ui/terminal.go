@@ -53,10 +53,10 @@ const (
 // StatusStyle returns the style of a status word.
 func StatusStyle(status string) Style {
 	switch status {
-	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "succeeded", "placed", "deployed", "connected":
+	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "succeeded", "placed", "deployed", "connected", "passed":
 		return Good
 	case "pending", "blocked", "initializing", "disconnected", "unknown", "canary", "not ready", "ineligible", "suspect", "waiting", "preparing", "paused", "suspended", "not placed",
-		"starting", "degraded", "restarting", "stopping", "joining", "slow":
+		"starting", "degraded", "restarting", "stopping", "joining", "slow", "incomplete":
 		return Warn
 	case "failed", "timed out", "lost", "down", "unhealthy", "failing", "panicked", "crash-looping", "incompatible", "refused":
 		return Bad

@@ -1,4 +1,4 @@
-// Package guest builds tiny Linux guests for tests, the demo and benchmarks. A guest is Debian's
+// Package guest builds tiny Linux guests for tests, the demo, benchmarks and berth cluster check. A guest is Debian's
 // cloud kernel and a busybox initramfs, whose init script prints a greeting and runs the commands
 // on the kernel command line. It boots in seconds without KVM.
 //
@@ -102,9 +102,11 @@ func buildOnce(dir string, build func(part string) error) error {
 	return os.Rename(part, dir)
 }
 
+// packagesDir holds the unpacked packages. They are cached separately, because the script changes more often.
+func (g *Guest) packagesDir() string { return filepath.Join(filepath.Dir(g.dir), g.Arch+"-packages") }
+
 func (g *Guest) build(ctx context.Context, dir string) error {
-	// Cache the packages separately: the script changes more often.
-	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-packages")
+	packages := g.packagesDir()
 	err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, kernels[g.Arch], "busybox-static") })
 	if err != nil {
 		return err

@@ -77,22 +77,32 @@ func read(dir, seed string) error {
 	return err
 }
 
-// checkNVIDIA reports whether DCGM's diagnostic ran. That covers all GPUs of the host, so the task must hold them all.
-func checkNVIDIA(diagnose bool) (bool, error) {
-	seen, err := output("nvidia-smi", "--query-gpu=uuid", "--format=csv,noheader")
-	if err != nil {
+// checkNVIDIA opens the granted GPUs, whose files match a pattern, and asks NVIDIA's tools if they are installed. It
+// reports whether DCGM's diagnostic ran. That covers all GPUs of the host, so the task must hold them all.
+func checkNVIDIA(pattern string, diagnose bool) (bool, error) {
+	granted := strings.Split(os.Getenv("NVIDIA_VISIBLE_DEVICES"), ",")
+	if err := openDevices(len(granted), []string{pattern}); err != nil {
 		return false, err
 	}
-	for uuid := range strings.SplitSeq(os.Getenv("NVIDIA_VISIBLE_DEVICES"), ",") {
-		if !slices.Contains(strings.Fields(seen), uuid) {
-			return false, fmt.Errorf("nvidia-smi does not list the granted GPU %q", uuid)
+	if installed("nvidia-smi") {
+		seen, err := output("nvidia-smi", "--query-gpu=uuid", "--format=csv,noheader")
+		if err != nil {
+			return false, err
+		}
+		if i := slices.IndexFunc(granted, func(uuid string) bool { return !slices.Contains(strings.Fields(seen), uuid) }); i >= 0 {
+			return false, fmt.Errorf("nvidia-smi does not list the granted GPU %q", granted[i])
 		}
 	}
-	if _, missing := exec.LookPath("dcgmi"); missing != nil || !diagnose {
+	if !diagnose || !installed("dcgmi") {
 		return false, nil
 	}
-	_, err = output("dcgmi", "diag", "--run", "1")
+	_, err := output("dcgmi", "diag", "--run", "1")
 	return true, err
+}
+
+func installed(program string) bool {
+	_, err := exec.LookPath(program)
+	return err == nil
 }
 
 // output runs a program. Its error quotes the end of the output, without the frames of tables.

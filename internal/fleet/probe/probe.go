@@ -6,7 +6,7 @@
 //	write DIR SEED         write a file, and measure synced writes
 //	read DIR SEED          check that file
 //	network ADDRESS        send full-size packets to a task that serves, and measure the throughput
-//	nvidia [dcgm]          query the granted NVIDIA GPUs, and run DCGM's diagnostic if it is installed
+//	nvidia [dcgm]          open the granted NVIDIA GPUs, and run nvidia-smi and DCGM's diagnostic where installed
 //	open COUNT PATTERN...  open at least COUNT of these device files
 //	vf                     check the link of the granted virtual function
 //	granted KIND COUNT     check only the environment, which is all that a simulated device provides

@@ -28,7 +28,7 @@ func Run(args []string, out io.Writer) error {
 	case n == 2 && args[0] == "network":
 		r, err = network(args[1], time.Second)
 	case n >= 1 && args[0] == "nvidia":
-		r.Diagnosed, err = checkNVIDIA(n > 1)
+		r.Diagnosed, err = checkNVIDIA("/dev/nvidia[0-9]*", n > 1)
 	case n >= 3 && args[0] == "open":
 		err = openDevices(count(args[1]), args[2:])
 	case n == 1 && args[0] == "vf":

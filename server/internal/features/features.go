@@ -86,7 +86,7 @@ func New(h *feature.Host, c Config) *Set {
 	s := &Set{Fleet: fleet.New(h, machines.Controller, c.Plan), Image: image.New(h, c.Images), Storage: storage.New(h), Workload: workload.New(h)}
 	s.People, s.History = people.New(h, c.People), history.New(h, c.History)
 	hostStorage := ceph.New(h)
-	s.Fleet.StorageRisk = hostStorage.StopRisk
+	s.Fleet.StorageRisk, s.Fleet.Checks.Volumes = hostStorage.StopRisk, s.Storage.Volumes
 	settings := vm.Settings{Host: h}
 	s.Storage.Settings, s.Storage.Volumes.Redefine = settings, settings.Redefine
 	s.OnDemandOVN = network.OnDemand{Host: h, Check: c.OnDemandOVN}

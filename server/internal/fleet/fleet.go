@@ -1,5 +1,5 @@
 // Package fleet is the server's feature for operating nodes: conditions, remediation and its
-// incidents, maintenance, rebalancing, node pools and measured usage.
+// incidents, cluster checks, maintenance, rebalancing, node pools and measured usage.
 package fleet
 
 import (
@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/clustercheck"
 	"github.com/berthd/berth/server/internal/fleet/conditions"
 	"github.com/berthd/berth/server/internal/fleet/maintenance"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
@@ -29,17 +30,19 @@ type Service struct {
 	// StorageRisk is that of maintenance and remediation. It must be set before the loops run.
 	StorageRisk func(context.Context, *berthv1.Node) string
 	Rebalancer  *rebalancer.Controller
-	plan        func() rebalancer.Loop
-	incidents   *remediation.Records
-	repairs     *remediation.Controller
+	// Checks needs its Volumes before the loops run.
+	Checks    *clustercheck.Controller
+	plan      func() rebalancer.Loop
+	incidents *remediation.Records
+	repairs   *remediation.Controller
 }
 
 // New returns the feature, and starts nothing. plan returns the plan loop of the leader's current term.
 func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loop) *Service {
-	a := &Service{Host: h, plan: plan}
+	a := &Service{Host: h, plan: plan, Checks: &clustercheck.Controller{Host: h}}
 	a.Ops = nodeops.Ops{Store: h.Store, Propose: h.Proposer, Send: a.sendHostAction}
 	a.Rebalancer, a.incidents = rebalancer.New(a.Ops, h.Log), &remediation.Records{Ops: a.Ops}
-	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Log: h.Log}
+	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Check: a.Checks.Require, Log: h.Log}
 	a.repairs.StorageRisk = func(ctx context.Context, n *berthv1.Node) string { return a.StorageRisk(ctx, n) }
 	return a
 }
@@ -53,8 +56,11 @@ func (a *Service) Feature() feature.Feature {
 		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
 		Loops: map[string]func(context.Context){
 			"maintenance": func(ctx context.Context) {
-				maintenance.Run(ctx, maintenance.Config{Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, StorageRisk: a.StorageRisk})
+				maintenance.Run(ctx, maintenance.Config{
+					Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, Check: a.Checks.Require, StorageRisk: a.StorageRisk,
+				})
 			},
+			"cluster-checks":  a.Checks.Run,
 			"node-conditions": func(ctx context.Context) { conditions.Controller(a.Leader()).Run(ctx) },
 			"node-pools":      func(ctx context.Context) { nodepool.Run(ctx, a.Leader(), a.Telemetry) },
 			"rebalancing":     func(ctx context.Context) { a.Rebalancer.Run(ctx, a.plan()) },

@@ -10,6 +10,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/fleet/clustercheck"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 )
 
@@ -35,6 +36,7 @@ func (a *Service) health() feature.HealthSource {
 				})
 			}
 		}
+		clustercheck.AddProblems(r)
 		addPools(r, totals.Report(r.View).Nodes)
 	}}
 }

@@ -55,6 +55,7 @@ const menu: Record<string, Entry[]> = {
     ["Machines", "/machines", "cluster-read"],
     ["Node pools", kindUrl("node_pool")],
     ["Scheduling", "/scheduling", "cluster-read"],
+    ["Checks", kindUrl("cluster_check")],
     ["Maintenance", kindUrl("maintenance")],
     ["Rebalancing", kindUrl("rebalance_policy")],
     ["Idle GPUs", kindUrl("idle_gpu_policy")],

@@ -46,6 +46,8 @@ type Config struct {
 	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
 	// Admit applies the namespace's current drivers, limits and image policies to a stored job.
 	Admit func(context.Context, *berthv1.Job) (*berthv1.Job, error)
+	// Check returns the report of a cluster check, which it starts for a node if necessary.
+	Check func(ctx context.Context, name, node string) (*berthv1.ClusterCheckStatus, error)
 	// StorageRisk returns why the storage daemons on a node's host must not stop now, or "". It may be nil.
 	StorageRisk func(context.Context, *berthv1.Node) string
 }

@@ -22,6 +22,7 @@ const (
 	stepReboot    = "reboot"
 	stepVerify    = "verify"
 	stepVerifyJob = "verify-job"
+	stepCheck     = "check"
 	stepReturn    = "return"
 	stepDone      = "done"
 	stepSkipped   = "skipped"
@@ -29,7 +30,7 @@ const (
 	stepDropped = "dropped"
 )
 
-var steps = []string{stepWait, stepDrain, stepJob, stepReboot, stepVerify, stepVerifyJob, stepReturn, stepDone}
+var steps = []string{stepWait, stepDrain, stepJob, stepReboot, stepVerify, stepVerifyJob, stepCheck, stepReturn, stepDone}
 
 const (
 	// forceGrace is how long allocations may take to stop after a forced drain's deadline.
@@ -121,7 +122,7 @@ func (r *run) record(n *berthv1.NodeMaintenance, o outcome) {
 		}
 		return
 	}
-	unused := map[string]bool{stepJob: r.spec.GetJob() == "", stepReboot: !r.spec.GetReboot(), stepVerifyJob: r.spec.GetVerifyJob() == ""}
+	unused := map[string]bool{stepJob: r.spec.GetJob() == "", stepReboot: !r.spec.GetReboot(), stepVerifyJob: r.spec.GetVerifyJob() == "", stepCheck: !r.spec.GetCheck()}
 	next := slices.Index(steps, n.GetStep()) + 1
 	for unused[steps[next]] {
 		next++
@@ -142,6 +143,8 @@ func (r *run) timeout(step string) time.Duration {
 		return r.spec.GetDrainTimeout().AsDuration()
 	case step == stepReboot || step == stepVerify || step == stepReturn:
 		return r.spec.GetRebootTimeout().AsDuration()
+	case step == stepCheck:
+		return r.spec.GetJobTimeout().AsDuration()
 	}
 	return 0
 }
@@ -183,6 +186,8 @@ func (r *run) perform(ctx context.Context, n *berthv1.NodeMaintenance) outcome {
 		return r.reboot(ctx, n, node)
 	case stepVerify:
 		return r.verify(ctx, n, node)
+	case stepCheck:
+		return r.check(ctx, n)
 	}
 	return r.runJob(ctx, n, r.spec.GetVerifyJob())
 }

@@ -45,7 +45,9 @@ type Controller struct {
 	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
 	// StorageRisk returns why the storage daemons on a node's host must not stop now, or "".
 	StorageRisk func(context.Context, *berthv1.Node) string
-	Log         *slog.Logger
+	// Check starts a cluster check of a node, unless it exists.
+	Check func(ctx context.Context, name, node string) (*berthv1.ClusterCheckStatus, error)
+	Log   *slog.Logger
 
 	latest atomic.Pointer[Decision] // nil on followers
 }
@@ -105,6 +107,9 @@ func (t *term) input(ctx context.Context) (Input, *state.View, error) {
 			}
 		}
 		return n
+	}
+	in.Report = func(name string) *berthv1.ClusterCheckStatus {
+		return fleetkind.CheckStatus(view.Resource(fleetkind.ClusterCheck.Ref("", name)))
 	}
 	in.StorageRisks = map[uint32]string{}
 	for id, why := range t.storageRisks.Range {
@@ -172,6 +177,10 @@ func (t *term) apply(ctx context.Context, d Decision) error {
 		if in.Ended() {
 			check(ops.Release(ctx, in.GetNodeId(), Owner(in)))
 		}
+	}
+	for _, request := range d.Checks {
+		_, err := t.Check(ctx, request.Name, request.Node)
+		check(err)
 	}
 	for _, in := range d.Delete {
 		check(t.Records.delete(ctx, in))

@@ -48,6 +48,8 @@ type Input struct {
 	StorageRisks map[uint32]string
 	// Allocs returns the number of allocations that a drain has yet to move off a node.
 	Allocs func(nodeID string) int
+	// Report returns the report of a cluster check, which need not exist.
+	Report func(name string) *berthv1.ClusterCheckStatus
 }
 
 // Decision lists the next changes. Those to nodes follow from stored incidents only.
@@ -56,6 +58,8 @@ type Decision struct {
 	Holds         []HoldChange
 	// Deliver lists the incidents whose last step's request must be sent.
 	Deliver []*berthv1.Incident
+	// Checks lists the cluster checks that must exist.
+	Checks []CheckRequest
 	// Paused maps the names of paused policies to the reason.
 	Paused map[string]string
 }

@@ -72,6 +72,8 @@ type fleet struct {
 	hosts   []*host
 	// loseReplies makes every request fail after it has taken effect.
 	loseReplies bool
+	// checked lists the requested cluster checks, as "NAME NODE".
+	checked sync.Map
 }
 
 func inFleet(t *testing.T, nodes int, policy string, test func(*fleet)) {
@@ -79,7 +81,7 @@ func inFleet(t *testing.T, nodes int, policy string, test func(*fleet)) {
 		f := &fleet{t: t, store: state.New()}
 		f.fsm = fsm.New(f.store, func(err error) { t.Error(err) })
 		f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}})
-		f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: 3}}})
+		f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: berthv1.FeatureLevel()}}})
 		for i := range nodes {
 			h := &host{id: fmt.Sprint("id", i), name: fmt.Sprint("n", i), rack: fmt.Sprint("r", i%3), keys: map[string]bool{}}
 			f.hosts = append(f.hosts, h)
@@ -107,6 +109,10 @@ func (f *fleet) elect() {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	f.records = &Records{Ops: nodeops.Ops{Store: f.store, Propose: f.propose, Send: f.send}}
 	c := &Controller{Records: f.records, Machines: f, Raft: f.raft, StorageRisk: f.storageRisk, Log: slog.New(slog.DiscardHandler)}
+	c.Check = func(_ context.Context, name, node string) (*berthv1.ClusterCheckStatus, error) {
+		f.checked.Store(name+" "+node, true)
+		return &berthv1.ClusterCheckStatus{}, nil
+	}
 	f.controller = c
 	var wg sync.WaitGroup
 	wg.Go(func() { c.Run(ctx) })

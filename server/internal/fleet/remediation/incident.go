@@ -61,7 +61,9 @@ func (c *incident) advance() {
 	switch {
 	case c.in.GetState() == berthv1.Incident_quarantined:
 	case c.recovered():
-		c.resolve()
+		if c.verified() {
+			c.resolve()
+		}
 	case c.in.GetState() == berthv1.Incident_stalled:
 	default:
 		c.escalate()

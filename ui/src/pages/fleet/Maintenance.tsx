@@ -12,6 +12,7 @@ interface Spec {
   job?: string;
   verify_job?: string;
   reboot?: boolean;
+  check?: boolean;
   stop_unmovable?: boolean;
   paused?: boolean;
   cancelled?: boolean;
@@ -112,6 +113,7 @@ export function Maintenance({ resource }: { resource: Api<"Resource"> }) {
             Reboot: spec.reboot ? "yes" : "no",
             "Stops in place": spec.stop_unmovable ? "instances that cannot move" : "instances with local volumes",
             "Verification job": jobLink(spec.verify_job),
+            "Cluster check": spec.check ? "required" : "no",
             Started: time(status.start_time),
             Ended: time(status.end_time),
             Next: next.join(", "),

@@ -10,6 +10,7 @@ import { allocUrl, jobUrl, useParam } from "../../routes";
 import { hostPort, shortId } from "../../format";
 import { AllocStatus } from "../alloc/Allocs";
 import { Grant } from "../alloc/Grant";
+import { CheckButton } from "../fleet/ClusterCheck";
 import { Conditions, Crashes, Hold } from "../fleet/Conditions";
 import { NodeIncidents } from "../fleet/Incidents";
 import { BestEffort } from "./BestEffort";
@@ -34,8 +35,14 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
       {node.hardware?.simulated && <Badge status="simulated" />}
     </>
   );
+  const actions = (
+    <>
+      {!node.attributes["machine.id"] && <CheckButton node={node.name} />}
+      <DrainActions node={node} allocs={usage.allocs} />
+    </>
+  );
   return (
-    <Page title={node.name} status={status} actions={<DrainActions node={node} allocs={usage.allocs} />}>
+    <Page title={node.name} status={status} actions={actions}>
       <Facts
         facts={{
           Pool: node.pool,

@@ -7,6 +7,7 @@ import { Load } from "../../components/Load";
 import { byId, Table } from "../../components/Table";
 import { num, plural, ratio, resources } from "../../format";
 import { nodeUrl, useParam } from "../../routes";
+import { CheckButton } from "../fleet/ClusterCheck";
 import { Holder } from "../fleet/Conditions";
 
 type Summary = Api<"NodeSummary">;
@@ -32,7 +33,7 @@ export function Nodes() {
   const filter = [list.filter, devices && "unhealthy_devices != 0"].filter(Boolean).join(" and ");
   const nodes = useQuery("get", "/v1/fleet/nodes", { params: { query: { ...list, filter, from } } }, listOptions);
   return (
-    <Page title="Nodes">
+    <Page title="Nodes" actions={<CheckButton />}>
       <div className="row">
         <Search label="Search by name, ID or pool" />
         <Filter param="status" options={["ready", "initializing", "disconnected", "down"]} />

@@ -9,6 +9,7 @@ import { inSentence, time, titleOf } from "../../format";
 import { ObjectHistory } from "../../history/ObjectHistory";
 import { kindUrl, ownerUrl, resourceUrl } from "../../routes";
 import { LoadBalancer } from "../balancer/LoadBalancer";
+import { ClusterCheck } from "../fleet/ClusterCheck";
 import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
 import { Ceph } from "../volume/Ceph";
@@ -31,6 +32,7 @@ interface Props {
 /** views are the kinds that have a status page of their own. */
 const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undefined> = {
   ceph: Ceph,
+  cluster_check: ClusterCheck,
   load_balancer: LoadBalancer,
   maintenance: Maintenance,
   notification: Notification,

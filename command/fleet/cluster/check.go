@@ -1,0 +1,135 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// cleanupWait is how long an interrupted command waits for the cleanup, which the leader finishes in any case.
+const cleanupWait = 2 * time.Minute
+
+func (a *app) check() *cobra.Command {
+	spec := &berthv1.ClusterCheck{}
+	cmd := a.WithOutput(a.Remote("check [NAME]", "Test the hosts, their network, pools and backups",
+		"Runs small jobs on the free capacity of each host, in a scratch project that is deleted afterwards, and prints a report. "+
+			"Ctrl-C cancels the check. With NAME, shows the report of an existing check instead; `berth get cluster_check` lists them.\n\n"+
+			"Exit codes: 0 if the check has passed, 1 if a test has failed or could not run, 130 if interrupted.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			switch {
+			case len(args) == 0:
+				return a.runCheck(ctx, c, spec)
+			case len(spec.GetNodes()) > 0 || spec.GetPool() != "":
+				return problem.New(problem.Invalid, "", "an existing check cannot get other nodes").WithRemedy("omit the name, or give -node once for each node")
+			}
+			err := a.followCheck(ctx, c, args[0])
+			if problem.Is(err, problem.NotFound) {
+				return problem.From(err).WithRemedy("to check a host, run berth cluster check -node %s", args[0])
+			}
+			return err
+		}))
+	cmd.Flags().StringSliceVar(&spec.Nodes, "node", nil, "check only this `node`; repeatable")
+	cmd.Flags().StringVar(&spec.Pool, "pool", "", "check only the nodes of this `pool`")
+	_ = cmd.RegisterFlagCompletionFunc("node", a.CompleteNodes) // the flag exists
+	return cmd
+}
+
+func (a *app) runCheck(ctx context.Context, c *client.Client, spec *berthv1.ClusterCheck) error {
+	for i, node := range spec.GetNodes() {
+		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: node})
+		if err != nil {
+			return err
+		}
+		spec.Nodes[i] = n.GetName()
+	}
+	name := time.Now().UTC().Format("20060102-150405-") + strings.ToLower(rand.Text()[:4])
+	a.Patient.Store(true)
+	_, err := c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: fleetkind.ClusterCheck.Name, Name: name, Spec: resource.Encode(spec), Check: true})
+	if err == nil {
+		err = a.followCheck(ctx, c, name)
+	}
+	if ctx.Err() != nil {
+		return a.cancelCheck(context.WithoutCancel(ctx), c, name)
+	}
+	return err
+}
+
+// watchCheck calls done with each version of a check, and returns NotFound once it is gone. It outlasts elections.
+func (a *app) watchCheck(ctx context.Context, c *client.Client, name string, done func(*berthv1.Resource) bool) error {
+	seen, reachable := false, true
+	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+		var header metadata.MD
+		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.ClusterCheck.Name, Name: name, Index: index, Wait: wait}, grpc.Header(&header))
+		if seen && (problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)) && ctx.Err() == nil {
+			if reachable {
+				a.Note("Warning: %s; retrying.", ui.OneLine(problem.From(err).Reason))
+			}
+			reachable = false
+			return index, false, nil
+		}
+		seen, reachable = true, true
+		return client.FreshnessOf(header).Index, err != nil || done(r), err
+	})
+}
+
+func (a *app) followCheck(ctx context.Context, c *client.Client, name string) error {
+	var stored *berthv1.Resource
+	shown := ""
+	err := a.watchCheck(ctx, c, name, func(r *berthv1.Resource) bool {
+		report := fleetkind.CheckStatus(r)
+		if step := report.GetMessage(); step != shown && step != "" && report.GetEndTime() == nil {
+			shown = step
+			a.Note("%s...", cli.Capitalize(ui.OneLine(step)))
+		}
+		stored = r
+		return report.GetEndTime() != nil || r.GetDeleteTime() != nil || r.GetStatus() != nil && !r.GetStatus().GetReady()
+	})
+	report := fleetkind.CheckStatus(stored)
+	switch {
+	case err != nil:
+		return err
+	case stored.GetDeleteTime() != nil && report.GetEndTime() == nil:
+		return problem.New(problem.Conflict, "", "cluster check %s was cancelled", name)
+	case report.GetEndTime() == nil:
+		return problem.New(problem.Internal, "", "cluster check %s has stopped: %s", name, stored.GetStatus().GetReason())
+	}
+	if err := a.Show(report, func() error { return a.printReport(name, report) }); err != nil {
+		return err
+	}
+	if reason := stored.GetStatus().GetReason(); reason != "" {
+		a.Warn([]string{fmt.Sprintf("the leader %s; it keeps trying", reason)})
+	}
+	if report.GetState() != fleetkind.CheckPassed {
+		return &cli.ExitStatus{Code: cli.ExitError}
+	}
+	return nil
+}
+
+func (a *app) cancelCheck(ctx context.Context, c *client.Client, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
+	defer cancel()
+	a.Note("Cancelling the check, and deleting its jobs and volumes...")
+	_, err := c.Resources.DeleteResource(ctx, &berthv1.DeleteResourceRequest{Kind: fleetkind.ClusterCheck.Name, Name: name})
+	if err == nil {
+		err = a.watchCheck(ctx, c, name, func(*berthv1.Resource) bool { return false })
+	}
+	if !problem.Is(err, problem.NotFound) {
+		a.Note("The leader cleans up without this command. To see how far it is, run: berth describe cluster_check %s", name)
+	}
+	return &cli.ExitStatus{Code: cli.ExitInterrupted}
+}

@@ -1,0 +1,180 @@
+package clustercheck
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/lib/panics"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
+)
+
+// hostWorkers is the number of hosts that are tested at a time.
+const hostWorkers = 64
+
+// run is one execution of a check.
+type run struct {
+	*Controller
+	owner  string
+	report *report
+	// id distinguishes the run's jobs and volumes from those that an earlier one has left on a silent node.
+	id    string
+	names atomic.Uint32
+	// hosts are the selected nodes that can be tested, and peers all others that can. Both are sorted by rack and name.
+	hosts, peers []*berthv1.Node
+}
+
+func newRun(c *Controller, r *berthv1.Resource) *run {
+	return &run{Controller: c, owner: r.AsOwner(), report: newReport(time.Now()), id: strings.ToLower(rand.Text()[:6])}
+}
+
+// name returns an unused name for a job or a volume.
+func (t *run) name(purpose string) string {
+	return fmt.Sprintf("berth-%s-%s-%d", purpose, t.id, t.names.Add(1))
+}
+
+func (t *run) run(ctx context.Context, spec *berthv1.ClusterCheck) {
+	err := t.selectHosts(spec)
+	if err == nil {
+		t.report.setStep("creating the scratch project")
+		err = t.prepare(ctx)
+	}
+	if err != nil {
+		t.report.abort(err)
+		return
+	}
+	t.report.setStep("testing each host")
+	each(ctx, t, hostWorkers, t.hosts, func(n *berthv1.Node) {
+		// One test at a time needs little of the host's free capacity.
+		t.record(ctx, rowVM, n, t.testVM(ctx, n))
+		t.record(ctx, rowContainer, n, t.testContainer(ctx, n))
+		t.record(ctx, rowGPU, n, t.testGPUs(ctx, n))
+		t.record(ctx, rowVF, n, t.testVF(ctx, n))
+		for _, pool := range poolsOf(n) {
+			t.record(ctx, poolRow(pool), n, t.testPool(ctx, n, pool))
+		}
+	})
+	t.report.setStep("testing the network between the hosts")
+	t.testNetwork(ctx)
+	t.report.setStep("testing live migration")
+	t.testMigration(ctx)
+	t.report.setStep("testing backups")
+	t.testBackups(ctx)
+}
+
+// each calls f concurrently for the items, until ctx is cancelled.
+func each[T any](ctx context.Context, t *run, workers int, items []T, f func(T)) {
+	var g errgroup.Group
+	g.SetLimit(workers)
+	for _, item := range items {
+		g.Go(func() error {
+			if ctx.Err() != nil {
+				return nil
+			}
+			return panics.Catch(t.Log, panics.Controller, func() { f(item) })
+		})
+	}
+	if err := g.Wait(); err != nil {
+		t.report.abort(err)
+	}
+}
+
+// record adds a result to the report, unless it is nil because the test does not apply to the node. A failure on a node
+// that has gone silent proves nothing.
+func (t *run) record(ctx context.Context, row rowID, n *berthv1.Node, r *result) {
+	if r == nil || ctx.Err() != nil {
+		return
+	}
+	if why := untestable(t.Store.View().Node(n.GetId())); why != nil && r.outcome == berthv1.CheckResult_failed {
+		r = why
+	}
+	t.report.add(row, n.GetName(), r)
+}
+
+func (t *run) selectHosts(spec *berthv1.ClusterCheck) error {
+	byName := hostsByName(t.Store.View())
+	for _, name := range spec.GetNodes() {
+		if n := byName[name]; n == nil || !selects(spec, n) {
+			return fmt.Errorf("node %q does not exist, is a bare-metal machine or is in another pool", name)
+		}
+	}
+	selected := 0
+	for _, n := range slices.SortedFunc(maps.Values(byName), byRack) {
+		switch why := untestable(n); {
+		case !selects(spec, n):
+			if why == nil && n.GetEligibility() == berthv1.Node_eligible && faultOf(n) == nil {
+				t.peers = append(t.peers, n)
+			}
+			continue
+		case why != nil:
+			t.report.add(rowHost, n.GetName(), why)
+		default:
+			t.hosts = append(t.hosts, n)
+			t.report.add(rowHost, n.GetName(), cmp.Or(faultOf(n), passed("ok")))
+		}
+		selected++
+	}
+	if t.report.setHosts(selected); selected == 0 {
+		return errors.New("no host is selected; list them with berth node list")
+	}
+	return nil
+}
+
+func byRack(a, b *berthv1.Node) int {
+	return cmp.Or(cmp.Compare(a.Rack(), b.Rack()), cmp.Compare(a.GetName(), b.GetName()))
+}
+
+// hostsByName returns the nodes that have an agent. Of namesakes it returns the newest, which is the reinstalled host.
+func hostsByName(view *state.View) map[string]*berthv1.Node {
+	byName := map[string]*berthv1.Node{}
+	for n := range view.Nodes("") {
+		if !n.IsMachine() && n.GetCreateRevision() >= byName[n.GetName()].GetCreateRevision() {
+			byName[n.GetName()] = n
+		}
+	}
+	return byName
+}
+
+func poolOf(n *berthv1.Node) string { return cmp.Or(n.GetPool(), "default") }
+
+func selects(spec *berthv1.ClusterCheck, n *berthv1.Node) bool {
+	pool, names := cmp.Or(spec.GetPool(), scheduler.AllPools), spec.GetNodes()
+	return (pool == scheduler.AllPools || pool == poolOf(n)) && (len(names) == 0 || slices.Contains(names, n.GetName()))
+}
+
+// untestable returns why no job of the check can run on a node, which may be nil. Otherwise it returns nil.
+func untestable(n *berthv1.Node) *result {
+	switch {
+	case n == nil:
+		return unknown("the node was removed")
+	case n.GetStatus() != berthv1.Node_ready:
+		return unknown("the node is %s", n.GetStatus()).then("start the host and its agent")
+	case n.AgentFeatureLevel() < fleetkind.ClusterCheck.Since:
+		return unknown("its agent, version %s, cannot run the tests", n.GetVersion()).then("upgrade the agent")
+	case n.GetDrain() != nil && n.GetDrain().GetDoneTime() == nil:
+		return unknown("the node is being drained").then("wait until the drain is complete")
+	}
+	return nil
+}
+
+// faultOf returns a fault that the agent has already found, or nil.
+func faultOf(n *berthv1.Node) *result {
+	for _, c := range n.GetConditions() {
+		if c.GetStopsPlacement() {
+			return failed("the node has the fault %s: %s", c.GetType(), c.GetMessage()).then("see berth node status %s", n.GetName())
+		}
+	}
+	return nil
+}

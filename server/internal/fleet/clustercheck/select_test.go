@@ -1,0 +1,58 @@
+package clustercheck
+
+import (
+	"fmt"
+	"testing"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func TestUnhealthyDriverFailsOnlyWhereThePoolUsesIt(t *testing.T) {
+	node := func(pool string, healthy bool, host *berthv1.VMHost) *berthv1.Node {
+		return &berthv1.Node{
+			Pool: pool, Attributes: map[string]string{berthv1.AttributeCheckFiles: "/check"},
+			Drivers: []*berthv1.DriverInfo{{Name: "qemu", Healthy: healthy, VmHost: host}},
+		}
+	}
+	bare := node("vms", true, nil)
+	bare.Attributes = nil
+	r := &run{peers: []*berthv1.Node{node("vms", true, nil)}}
+	for name, c := range map[string]struct {
+		node *berthv1.Node
+		want string
+	}{
+		"healthy":           {node("vms", true, nil), "runs"},
+		"unhealthy":         {node("vms", false, nil), "failed"},
+		"unused":            {node("web", false, nil), "skipped"},
+		"no KVM":            {node("vms", true, &berthv1.VMHost{KvmProblem: "off"}), "failed"},
+		"emulation allowed": {node("vms", true, &berthv1.VMHost{KvmProblem: "off", EmulationAllowed: true}), "runs"},
+		"no files":          {bare, "unknown"},
+	} {
+		got := "runs"
+		if why := r.usable(c.node, c.node.GetDrivers()[0]); why != nil {
+			got = why.outcome.String()
+		}
+		if got != c.want {
+			t.Errorf("%s: %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestPartnersComeFromTheSamePoolFirst(t *testing.T) {
+	node := func(name, pool string) *berthv1.Node { return &berthv1.Node{Name: name, Pool: pool} }
+	r := &run{peers: []*berthv1.Node{node("a", "web"), node("b", "web"), node("c", "gpu"), node("unsuitable", "gpu")}}
+	var names []string
+	for _, n := range r.withPartners([]*berthv1.Node{node("x", "gpu")}, func(n *berthv1.Node) bool { return len(n.GetName()) == 1 }) {
+		names = append(names, n.GetName())
+	}
+	if fmt.Sprint(names) != "[x c a]" {
+		t.Errorf("got %v", names)
+	}
+}
+
+func TestDCGMRunsOnlyOnAnIdleHost(t *testing.T) {
+	gpus := deviceSet{"gpu", "nvidia"}
+	if got := fmt.Sprint(deviceProbe(nil, gpus, 8, true), deviceProbe(nil, gpus, 7, false)); got != "[nvidia dcgm] [nvidia]" {
+		t.Errorf("got %s", got)
+	}
+}
