@@ -12,6 +12,7 @@ check() {
 }
 reports() { for line; do grep -qE -- "$line" "$LAB/report" || fail "the report lacks: $line"; done; }
 tidy() { omits berth-check berth namespace list && omits berth- berth volume list -A 2>/dev/null && omits check berth ps -A -a; }
+problems() { berth health || [ $? -lt 3 ]; } # 1 and 2 mean that there are problems
 busy() { prints berth-check berth namespace list && prints running berth alloc list -n berth-check; }
 # drop HOST SELECTOR... makes the switch drop some packets of a host, by sending them to a device that is down.
 drop() {
@@ -89,10 +90,10 @@ prints ineligible berth node status -t '{{.eligibility}}' h2
 cloudlab on h2 umount "$(command -v runc)"
 berth node maintain resume gate
 prints '^eligible' berth node status -t '{{.eligibility}}' h2
-! mentions 'h2.*has failed the test' berth health || fail 'a later check has not resolved the problem'
+omits 'h2.*has failed the test' problems || fail 'a later check has not resolved the problem'
 
 say 'A path with a smaller MTU'
-for host in h1 h2; do cloudlab stop $host agent && BERTH_AGENT_DRIVERS=exec cloudlab start $host agent; done # the other tests have passed
+for host in h1 h2; do cloudlab stop $host agent && BERTH_AGENT_DRIVERS="exec" cloudlab start $host agent; done # the other tests have passed
 until_true prints '^3$' berth node status -filter 'status == "ready"' -t '{{len .}}'
 # Only the tunnels are affected, because the agents' own connections would hang too.
 drop h2 match ip protocol 17 0xff match u16 1408 0xff80 at 2 # UDP packets of 1408 to 1535 bytes

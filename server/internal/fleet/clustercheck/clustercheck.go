@@ -21,7 +21,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
 const (
@@ -34,10 +33,18 @@ const (
 	keptReports, maxReports = 20, 100
 )
 
+// Volumes is the part of the storage feature that the tests of pools and backups use.
+type Volumes interface {
+	Create(ctx context.Context, namespace, name string, spec *berthv1.VolumeSpec, node *berthv1.Node, dryRun bool) (*berthv1.Volume, error)
+	Delete(ctx context.Context, v *berthv1.Volume, purge, force bool) (dataKept bool, err error)
+	Backup(ctx context.Context, v *berthv1.Volume, target string) (*berthv1.VolumeBackup, error)
+	DeleteScratchBackups(ctx context.Context, nodeID, namespace, target string) error
+}
+
 // Controller runs cluster checks.
 type Controller struct {
 	*feature.Host
-	Volumes *volumes.Manager
+	Volumes Volumes
 
 	// turn is held while a check uses the scratch namespace.
 	turn sync.Mutex

@@ -9,7 +9,6 @@ import (
 	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
 const (
@@ -113,11 +112,7 @@ func (t *run) testBackup(ctx context.Context, n *berthv1.Node, target string) *r
 			return err
 		}
 		step, spec.Restore = "the restore", v.GetName()+"@"+backup.GetId()
-		restored, err := t.Volumes.RestoreSpec(ctx, namespace, spec, volumes.RestoreOptions{})
-		if err != nil {
-			return err
-		}
-		return t.withVolume(ctx, n, restored, func(v *berthv1.Volume) error {
+		return t.withVolume(ctx, n, spec, func(v *berthv1.Volume) error {
 			_, err := t.probeVolume(ctx, n, v, "read")
 			return err
 		})

@@ -16,7 +16,7 @@ func (f *fleet) finishCheck(name, state string) {
 	report := &berthv1.ClusterCheckStatus{State: state, Message: "no KVM", EndTime: timestamppb.Now()}
 	for _, change := range []*berthv1.ResourceChanged{
 		{Ref: ref, Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(&berthv1.ClusterCheck{})}}},
-		{Ref: ref, Change: &berthv1.ResourceChanged_Status{Status: &berthv1.ResourceStatus{Details: resource.Encode(report)}}},
+		{Ref: ref, Change: &berthv1.ResourceChanged_Status{Status: &berthv1.ResourceStatus{ObservedGeneration: 1, Details: resource.Encode(report)}}},
 	} {
 		f.write(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ResourceChanged{ResourceChanged: change}})
 	}
