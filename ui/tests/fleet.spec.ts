@@ -120,5 +120,5 @@ test("a button checks the cluster, and shows the report", async ({ page }) => {
   await link(page, "n2").click();
   await button(page, "Check host").click();
   await expect(report).toContainText("Ended", { timeout: 120_000 });
-  await expect(report.getByRole("columnheader")).toHaveText(["Check", "n2"]);
+  await expect(report.locator("th")).toHaveText(["Check", "n2"]);
 });

@@ -64,8 +64,8 @@ type placerNode struct {
 	state.OnNode
 	usage *topology.Usage
 	err   error
-	// held is set if the node has a hold. Whether it accepts a placement then depends on the job.
-	held bool
+	// ineligible is set if the node accepts only the jobs of a maintenance or a cluster check.
+	ineligible bool
 }
 
 type placerGrant struct {
@@ -122,12 +122,12 @@ func (p *rowPlacer) Node(id []byte) {
 }
 
 func (p *rowPlacer) lookupNode(id string) *placerNode {
-	holder := p.applier.Node(id).GetHold().GetOwner()
-	node, err := p.placeableNode(id, holder)
+	node, err := p.placeableNode(id, berthv1.CheckOwner) // the most permissive; reserve asks again for each job
 	if err != nil {
 		return &placerNode{err: err}
 	}
-	n := &placerNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}, held: holder != ""} // sharing the string makes later comparisons cheap
+	n := &placerNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // sharing the string makes later comparisons cheap
+	n.ineligible = node.GetEligibility() != berthv1.Node_eligible
 	n.usage, n.err = p.applier.grants.usage(id)
 	return n
 }
@@ -212,7 +212,7 @@ func (p *rowPlacer) reserve(n *placerNode, g *placerGrant) error {
 	if n.err != nil {
 		return n.err
 	}
-	if n.held {
+	if n.ineligible {
 		if _, err := p.placeableNode(n.ID, p.job.Maintenance()); err != nil {
 			return err
 		}

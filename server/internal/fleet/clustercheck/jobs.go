@@ -165,8 +165,10 @@ func (t *run) awaitRunning(ctx context.Context, job *berthv1.Job, previous strin
 			return "the task has not started: " + reasonOf(a), nil
 		}
 		for eval := range view.EvaluationsByJob(namespace, job.GetName()) {
-			if eval.GetStatus() == berthv1.Evaluation_blocked && len(eval.GetGroups()) > 0 {
-				return "", unplaced(eval.GetGroups()[0].GetExplanation())
+			for _, g := range eval.GetGroups() {
+				if eval.GetStatus() == berthv1.Evaluation_blocked && g.GetExplanation() != nil {
+					return "", unplaced(g.GetExplanation())
+				}
 			}
 		}
 		return "the scheduler has not placed the test; it may be paused", nil
@@ -205,7 +207,7 @@ func unplaced(e *berthv1.Explanation) error {
 			return unknown("the test cannot be placed: %s", f.GetDetail())
 		}
 	}
-	return skipped("no free capacity for %s", e.GetNeeds())
+	return skipped("no free capacity for its job, which needs %s", e.GetNeeds())
 }
 
 // probe runs a probe in an allocation. It returns an error if that fails, too.

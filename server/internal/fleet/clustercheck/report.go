@@ -66,11 +66,15 @@ type report struct {
 	hosts int
 	step  string
 	cells []cell
+	// outcomes indexes the cells by node.
+	outcomes map[string]map[rowID]berthv1.CheckResult_Outcome
 	// aborted is why the run could not start or finish its tests.
 	aborted error
 }
 
-func newReport(start time.Time) *report { return &report{start: start} }
+func newReport(start time.Time) *report {
+	return &report{start: start, outcomes: map[string]map[rowID]berthv1.CheckResult_Outcome{}}
+}
 
 func (p *report) update(f func()) {
 	p.mu.Lock()
@@ -86,17 +90,32 @@ func (p *report) add(row rowID, node string, r *result) {
 	c := cell{row, &berthv1.CheckResult{
 		Node: node, Outcome: r.outcome, Value: r.value, Summary: cmp.Or(r.summary, r.outcome.String()), Cause: clip(r.cause), Remedy: clip(r.remedy),
 	}}
-	p.update(func() { p.cells = append(p.cells, c) })
+	p.update(func() {
+		if p.outcomes[node] == nil {
+			p.outcomes[node] = map[rowID]berthv1.CheckResult_Outcome{}
+		}
+		p.cells, p.outcomes[node][row] = append(p.cells, c), r.outcome
+	})
 }
 
 // passed reports whether a node has passed a test.
 func (p *report) passed(row rowID, node string) (ok bool) {
 	p.update(func() {
-		ok = slices.ContainsFunc(p.cells, func(c cell) bool {
-			return c.row == row && c.GetNode() == node && c.GetOutcome() == berthv1.CheckResult_ok
-		})
+		outcome, done := p.outcomes[node][row]
+		ok = done && outcome == berthv1.CheckResult_ok
 	})
 	return ok
+}
+
+// skippedAll reports whether a node has no result other than skipped.
+func (p *report) skippedAll(node string) (all bool) {
+	p.update(func() {
+		all = true
+		for _, outcome := range p.outcomes[node] {
+			all = all && outcome == berthv1.CheckResult_skipped
+		}
+	})
+	return all
 }
 
 // status returns the report of a running check.

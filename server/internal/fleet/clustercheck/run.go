@@ -65,6 +65,7 @@ func (t *run) run(ctx context.Context, spec *berthv1.ClusterCheck) {
 		for _, pool := range poolsOf(n) {
 			t.record(ctx, poolRow(pool), n, t.testPool(ctx, n, pool))
 		}
+		t.record(ctx, rowHost, n, t.testHost(n))
 	})
 	t.report.setStep("testing the network between the hosts")
 	t.testNetwork(ctx)
@@ -122,7 +123,6 @@ func (t *run) selectHosts(spec *berthv1.ClusterCheck) error {
 			t.report.add(rowHost, n.GetName(), why)
 		default:
 			t.hosts = append(t.hosts, n)
-			t.report.add(rowHost, n.GetName(), cmp.Or(faultOf(n), passed("ok")))
 		}
 		selected++
 	}
@@ -167,6 +167,17 @@ func untestable(n *berthv1.Node) *result {
 		return unknown("the node is being drained").then("wait until the drain is complete")
 	}
 	return nil
+}
+
+// testHost follows a host's other tests. A host that has skipped them all has not shown that it works.
+func (t *run) testHost(n *berthv1.Node) *result {
+	if fault := faultOf(t.Store.View().Node(n.GetId())); fault != nil {
+		return fault
+	}
+	if t.report.skippedAll(n.GetName()) {
+		return unknown("the host has skipped every test").then("drain it, or wait until it has free capacity")
+	}
+	return passed("ok")
 }
 
 // faultOf returns a fault that the agent has already found, or nil.

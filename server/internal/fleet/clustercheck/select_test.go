@@ -3,8 +3,12 @@ package clustercheck
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 func TestUnhealthyDriverFailsOnlyWhereThePoolUsesIt(t *testing.T) {
@@ -35,6 +39,19 @@ func TestUnhealthyDriverFailsOnlyWhereThePoolUsesIt(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
+	}
+}
+
+func TestHostThatSkipsEverythingIsNotHealthy(t *testing.T) {
+	r := &run{Controller: &Controller{Host: &feature.Host{Backend: &rpc.Backend{Store: state.New()}}}, report: newReport(time.Now())}
+	n := &berthv1.Node{Name: "h1"}
+	r.report.add(rowVM, "h1", skipped("busy"))
+	if got := r.testHost(n).outcome; got != berthv1.CheckResult_unknown {
+		t.Errorf("a busy host is %s", got)
+	}
+	r.report.add(poolRow("local"), "h1", passed("1 ms"))
+	if got := r.testHost(n).outcome; got != berthv1.CheckResult_ok {
+		t.Errorf("a host that has passed a test is %s", got)
 	}
 }
 
