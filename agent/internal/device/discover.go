@@ -46,7 +46,7 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 		if !slices.ContainsFunc(devices, func(d *Device) bool { return d.GetId() == c.Device.GetId() }) {
 			d := withHealth(c.Device, found, hw)
 			if !m.cfg.Selection.Offers(d) {
-				d.Withhold("excluded by the agent configuration")
+				d.Occupy("excluded by the agent configuration")
 			}
 			if d.Function != "" && m.cfg.Bus.Unbinding(d.Function) { // the claim lasts until the driver is restored
 				d.Withhold("waiting for its driver to release it; if this lasts, " + unbindingRemedy)
@@ -66,10 +66,10 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 			dropped++
 		default:
 			if d.InUse {
-				d.Withhold("in use outside Berth")
+				d.Occupy("in use outside Berth")
 			}
 			if m.locked[d.Function] {
-				d.Withhold("being reconfigured")
+				d.Occupy("being reconfigured")
 			}
 			devices, kinds[d.GetKind()] = append(devices, d), true
 		}

@@ -133,5 +133,13 @@ func (d *Device) Withhold(reason string) {
 	}
 }
 
+// Occupy is Withhold for a reason that is not a fault, such as the host's own use of the device.
+func (d *Device) Occupy(reason string) {
+	if d.Healthy {
+		d.Set("occupied", "true")
+	}
+	d.Withhold(reason)
+}
+
 // Fail excludes the device from scheduling and fails the allocations that hold it.
 func (d *Device) Fail(reason string) { d.Healthy, d.HealthReason, d.failed = false, reason, true }

@@ -93,7 +93,11 @@ func checkNVIDIA(pattern string, diagnose bool) (bool, error) {
 			return false, fmt.Errorf("nvidia-smi does not list the granted GPU %q", granted[i])
 		}
 	}
-	if !diagnose || !installed("dcgmi") {
+	onHost, _ := os.ReadDir("/proc/driver/nvidia/gpus") // it also lists the GPUs that Berth does not manage
+	if !diagnose || len(onHost) > len(granted) {
+		return false, nil
+	}
+	if _, missing := output("dcgmi", "discovery", "--list"); missing != nil { // or its host engine is not running
 		return false, nil
 	}
 	_, err := output("dcgmi", "diag", "--run", "1")

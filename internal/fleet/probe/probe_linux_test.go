@@ -40,19 +40,20 @@ func TestUnpinnedTaskFails(t *testing.T) {
 }
 
 func TestNVIDIA(t *testing.T) {
-	const listsTwo, fails = "echo GPU-a; echo GPU-b", "echo '+-----+'; echo '| Page Retirement | Fail |'; exit 226"
+	const listsTwo, fails = "echo GPU-a; echo GPU-b", "[ $1 = diag ] || exit 0; echo '+-----+'; echo '| Page Retirement | Fail |'; exit 226"
 	for name, c := range map[string]struct {
 		programs  map[string]string
 		idle      bool
 		diagnosed bool
 		failure   string
 	}{
-		"without DCGM":  {map[string]string{"nvidia-smi": listsTwo}, true, false, ""},
-		"with DCGM":     {map[string]string{"nvidia-smi": listsTwo, "dcgmi": "true"}, true, true, ""},
-		"busy host":     {map[string]string{"nvidia-smi": listsTwo, "dcgmi": fails}, false, false, ""},
-		"DCGM fails":    {map[string]string{"nvidia-smi": listsTwo, "dcgmi": fails}, true, true, "226: Page Retirement Fail"},
-		"a GPU is lost": {map[string]string{"nvidia-smi": "echo GPU-a"}, false, false, "GPU-b"},
-		"no tools":      {nil, true, false, ""},
+		"without DCGM":   {map[string]string{"nvidia-smi": listsTwo}, true, false, ""},
+		"with DCGM":      {map[string]string{"nvidia-smi": listsTwo, "dcgmi": "true"}, true, true, ""},
+		"busy host":      {map[string]string{"nvidia-smi": listsTwo, "dcgmi": fails}, false, false, ""},
+		"DCGM fails":     {map[string]string{"nvidia-smi": listsTwo, "dcgmi": fails}, true, true, "226: Page Retirement Fail"},
+		"no host engine": {map[string]string{"dcgmi": "exit 1"}, true, false, ""},
+		"a GPU is lost":  {map[string]string{"nvidia-smi": "echo GPU-a"}, false, false, "GPU-b"},
+		"no tools":       {nil, true, false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

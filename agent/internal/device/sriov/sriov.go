@@ -104,7 +104,7 @@ func (p *Provider) describe(vf, pf *berthv1.PciFunction) *device.Device {
 	d.InUse = err == nil && len(interfaces) == 0
 	ours := slices.ContainsFunc(vf.GetInterfaces(), func(name string) bool { return strings.HasPrefix(name, interfacePrefix) })
 	if vf.GetProtected() != "" && !ours {
-		d.Withhold("in use as the " + vf.GetProtected())
+		d.Occupy("in use as the " + vf.GetProtected())
 	}
 	return d
 }

@@ -3,7 +3,6 @@ package clustercheck
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -11,17 +10,17 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// heartbeat starts the line that the guest prints every second.
-const heartbeat = "tick "
+const (
+	// heartbeat starts the line that the guest prints every second.
+	heartbeat               = "tick "
+	vmCPUMilli, vmMemoryMiB = 500, 256
+)
 
 // usable returns nil if a node can run the test of a driver that it has. A driver that is unhealthy in the node's whole
 // pool is one that the pool does not use, because agents enable every driver by default.
 func (t *run) usable(n *berthv1.Node, d *berthv1.DriverInfo) *result {
-	worksInPool := func(other *berthv1.Node) bool {
-		return poolOf(other) == poolOf(n) && driverOf(other, d.GetName()).GetHealthy()
-	}
 	switch {
-	case !d.GetHealthy() && (slices.ContainsFunc(t.hosts, worksInPool) || slices.ContainsFunc(t.peers, worksInPool)):
+	case !d.GetHealthy() && t.inUse[poolDriver{poolOf(n), d.GetName()}]:
 		return failed("the driver %s works on other hosts of the pool, but not here: %s", d.GetName(), d.GetMessage()).
 			then("run berth doctor on the host, or remove %s from agent.drivers", d.GetName())
 	case !d.GetHealthy():
@@ -75,7 +74,7 @@ func vmGroup(n *berthv1.Node) *berthv1.Group {
 		Cmdline: "console=" + console + " quiet no_timer_check cryptomgr.notests -- tick",
 		Disks:   []*berthv1.QemuDisk{{Name: "data", SizeMib: 16}},
 	}
-	g := newGroup(&berthv1.Task{Driver: "qemu", Config: resource.Encode(config), Resources: &berthv1.Resources{CpuMilli: 500, MemoryMib: 256}})
+	g := newGroup(&berthv1.Task{Driver: "qemu", Config: resource.Encode(config), Resources: &berthv1.Resources{CpuMilli: vmCPUMilli, MemoryMib: vmMemoryMiB}})
 	g.Network = nil // a VM has a NIC, which gets the default network
 	return g
 }

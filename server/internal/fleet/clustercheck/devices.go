@@ -14,7 +14,16 @@ import (
 const vfioDriver = "vfio-pci"
 
 // deviceSet is the devices of a host that one task can test, because they have the same kind and kernel driver.
-type deviceSet struct{ kind, driver string }
+type deviceSet struct {
+	kind, driver string
+	// plugin is the resource of the kubelet plugin that provides the devices, or "".
+	plugin string
+}
+
+// needsVFIO reports whether only VMs can use the devices. Those without a driver are bound to vfio-pci for the test.
+func (s deviceSet) needsVFIO(n *berthv1.Node) bool {
+	return s.driver == vfioDriver || s.driver == "" && s.plugin == "" && n.GetHardware().GetSimulated() == ""
+}
 
 // devicesOf returns a node's free devices of some kinds, the number of those in use, and an unhealthy one or nil.
 func (t *run) devicesOf(n *berthv1.Node, kinds ...string) (free map[deviceSet]uint32, busy int, unhealthy *berthv1.Device) {
@@ -30,44 +39,50 @@ func (t *run) devicesOf(n *berthv1.Node, kinds ...string) (free map[deviceSet]ui
 	for _, d := range view.Node(n.GetId()).GetHardware().GetDevices() {
 		switch {
 		case !slices.Contains(kinds, d.GetKind()):
+		case d.GetAttributes()["occupied"] != "":
+			busy++
 		case !d.GetHealthy():
 			unhealthy = cmp.Or(unhealthy, d)
 		case granted[d.GetId()]:
 			busy++
 		default:
-			free[deviceSet{d.GetKind(), d.GetAttributes()["driver"]}]++
+			free[deviceSet{d.GetKind(), d.GetAttributes()["driver"], d.GetAttributes()["resource"]}]++
 		}
 	}
 	return free, busy, unhealthy
 }
 
 func sorted(free map[deviceSet]uint32) []deviceSet {
-	return slices.SortedFunc(maps.Keys(free), func(a, b deviceSet) int { return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.driver, b.driver)) })
+	return slices.SortedFunc(maps.Keys(free), func(a, b deviceSet) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 }
 
-// deviceGroup returns a group that holds some devices of a set. It leaves them bound to their driver.
+// deviceGroup returns a group that holds some devices of a set. It takes none from its driver.
 func deviceGroup(n *berthv1.Node, set deviceSet, count uint32) (*berthv1.Group, error) {
 	g, err := probeGroup(n)
 	if err != nil {
 		return nil, err
 	}
-	driver := &berthv1.Constraint{Attribute: "driver", Operator: "=", Value: set.driver}
-	if set.driver == "" {
-		driver.Operator = "not_set"
+	ask := &berthv1.DeviceAsk{
+		Kind: set.kind, Count: count, Vfio: set.needsVFIO(n), Constraints: []*berthv1.Constraint{having("driver", set.driver), having("resource", set.plugin)},
 	}
-	g.Tasks[0].Resources = &berthv1.Resources{MemoryMib: 256, Devices: []*berthv1.DeviceAsk{
-		{Kind: set.kind, Count: count, Vfio: set.driver == vfioDriver, Constraints: []*berthv1.Constraint{driver}},
-	}}
+	g.Tasks[0].Resources = &berthv1.Resources{MemoryMib: 256, Devices: []*berthv1.DeviceAsk{ask}}
 	return g, nil
+}
+
+func having(attribute, value string) *berthv1.Constraint {
+	if value == "" {
+		return &berthv1.Constraint{Attribute: attribute, Operator: "not_set"}
+	}
+	return &berthv1.Constraint{Attribute: attribute, Operator: "=", Value: value}
 }
 
 // deviceProbe returns the arguments of the probe for a set. whole is set if no GPU of the host is in use.
 func deviceProbe(n *berthv1.Node, set deviceSet, count uint32, whole bool) []string {
 	number := strconv.Itoa(int(count))
 	switch {
-	case n.GetHardware().GetSimulated() != "":
+	case n.GetHardware().GetSimulated() != "" || set.plugin != "":
 		return []string{"granted", set.kind, number}
-	case set.driver == vfioDriver:
+	case set.needsVFIO(n):
 		return []string{"open", "1", "/dev/vfio/[0-9]*"} // several devices can share an IOMMU group
 	case set.kind == "vf":
 		return []string{"vf"}

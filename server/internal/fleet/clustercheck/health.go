@@ -37,10 +37,10 @@ func finishedChecks(view *state.View) []*berthv1.Resource {
 	return all
 }
 
-// openFailures returns the failures of the nodes that have not been checked since.
+// openFailures returns the failures that no later check has a result for.
 func openFailures(view *state.View) (open []failure) {
 	var (
-		later  []*berthv1.ClusterCheck
+		later  []*laterCheck
 		byName map[string]*berthv1.Node
 	)
 	for _, r := range finishedChecks(view) {
@@ -50,15 +50,36 @@ func openFailures(view *state.View) (open []failure) {
 			}
 			n := byName[f.result.GetNode()]
 			sameHost := n != nil && n.GetCreateRevision() < r.GetCreateRevision()
-			if sameHost && !slices.ContainsFunc(later, func(spec *berthv1.ClusterCheck) bool { return selects(spec, n) }) {
+			if sameHost && !slices.ContainsFunc(later, func(c *laterCheck) bool { return c.settles(n, f.row.GetName()) }) {
 				open = append(open, f)
 			}
 		}
 		if r.GetStatus().GetDetails().GetFields()["rows"] != nil { // otherwise it could not start
-			later = append(later, fleetkind.ClusterCheck.Spec(r))
+			later = append(later, &laterCheck{resource: r})
 		}
 	}
 	return open
+}
+
+// laterCheck decodes a report only if an older one has a failure.
+type laterCheck struct {
+	resource *berthv1.Resource
+	spec     *berthv1.ClusterCheck
+	// open has the rows and nodes whose test was skipped or could not run.
+	open map[[2]string]bool
+}
+
+// settles reports whether the check has repeated a node's test, or found that it no longer applies.
+func (c *laterCheck) settles(n *berthv1.Node, row string) bool {
+	if c.open == nil {
+		c.spec, c.open = fleetkind.ClusterCheck.Spec(c.resource), map[[2]string]bool{}
+		for _, row := range fleetkind.CheckStatus(c.resource).GetRows() {
+			for _, r := range row.GetResults() {
+				c.open[[2]string{row.GetName(), r.GetNode()}] = r.GetOutcome() == berthv1.CheckResult_unknown || r.GetOutcome() == berthv1.CheckResult_skipped
+			}
+		}
+	}
+	return selects(c.spec, n) && !c.open[[2]string{row, n.GetName()}] && !c.open[[2]string{rowHost.name, n.GetName()}]
 }
 
 func failuresOf(r *berthv1.Resource) (all []failure) {

@@ -61,7 +61,7 @@ func probeGroup(n *berthv1.Node) (*berthv1.Group, error) {
 	case driverOf(n, "container").GetHealthy() && filesOf(n) != "":
 		return newGroup(containerTask(n)), nil
 	}
-	return nil, unknown("the test needs the driver exec or container, and neither is usable").then("add exec to agent.drivers")
+	return nil, skipped("the test needs the driver exec or container, and the host has neither")
 }
 
 func driverOf(n *berthv1.Node, name string) *berthv1.DriverInfo {
@@ -202,10 +202,18 @@ func unplaced(e *berthv1.Explanation) error {
 			return skipped("no free capacity: %s", s.GetText())
 		}
 	}
+	var details []string
 	for _, f := range e.GetFailed() {
-		if f.GetCheck() != "constraint" && f.GetCheck() != "status" { // those exclude the other nodes
-			return unknown("the test cannot be placed: %s", f.GetDetail())
+		switch f.GetCheck() {
+		case "held", "whole_node":
+			return skipped("no free capacity: %s", f.GetDetail())
+		case "constraint", "status": // these exclude the other nodes
+		default:
+			details = append(details, f.GetDetail())
 		}
+	}
+	if len(details) > 0 { // the explanation covers all nodes, so some details may be those of others
+		return unknown("the scheduler cannot place the test, for one of these reasons: %s", strings.Join(details, "; "))
 	}
 	return skipped("no free capacity for its job, which needs %s", e.GetNeeds())
 }

@@ -1,6 +1,7 @@
 package clustercheck
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -44,6 +45,9 @@ func (t *run) testNetwork(ctx context.Context) {
 	}
 	hosts := t.withPartners(selected, joins)
 	if len(hosts) < 2 {
+		if len(hosts) == 1 && t.otherHosts(hosts[0], joins) {
+			t.record(ctx, rowNetwork, hosts[0], noPartner())
+		}
 		return
 	}
 	endpoints := t.startEndpoints(ctx, hosts, tenant)
@@ -61,7 +65,7 @@ func (t *run) testNetwork(ctx context.Context) {
 	s := t.between(ctx, nodes, func(a, b int) *result { return t.measure(ctx, running[a], running[b], tenant) })
 	for i, e := range running {
 		if slices.Contains(selected, e.node) {
-			t.record(ctx, rowNetwork, e.node, describeThroughput(s.verdict(i), s.median))
+			t.record(ctx, rowNetwork, e.node, describeThroughput(cmp.Or(s.verdict(i), noPartner()), s.median))
 		}
 	}
 	var jobs []*berthv1.Job
@@ -71,6 +75,20 @@ func (t *run) testNetwork(ctx context.Context) {
 		}
 	}
 	_ = t.stop(ctx, jobs...) // the final cleanup reports what remains
+}
+
+// otherHosts reports whether the cluster has a ready host that shares the network with n.
+func (t *run) otherHosts(n *berthv1.Node, joins func(*berthv1.Node) bool) bool {
+	for _, other := range hostsByName(t.Store.View()) {
+		if other.GetId() != n.GetId() && untestable(other) == nil && joins(other) {
+			return true
+		}
+	}
+	return false
+}
+
+func noPartner() *result {
+	return unknown("no other host could take part in the test").then("free half a CPU and 512 MiB of memory on an eligible host")
 }
 
 func (t *run) startEndpoints(ctx context.Context, hosts []*berthv1.Node, tenant bool) (all []*endpoint) {
@@ -165,7 +183,6 @@ func networkRemedy(r probe.Result, tenant bool) string {
 
 func describeThroughput(r *result, median float64) *result {
 	switch {
-	case r == nil:
 	case r.outcome == berthv1.CheckResult_ok:
 		r.summary = formatRate(r.value)
 	case r.outcome == berthv1.CheckResult_slow:

@@ -20,6 +20,9 @@ import (
 // maxStatusBytes keeps the status within one log entry. No more than maxResults fit in it.
 const maxStatusBytes, maxResults = 56 << 10, 1000
 
+// maxProgress limits the results in the status of a running check, which is written every second.
+const maxProgress = 100
+
 // rowID describes a row of the report.
 type rowID struct {
 	order             int
@@ -122,7 +125,7 @@ func (p *report) skippedAll(node string) (all bool) {
 func (p *report) status() *berthv1.ClusterCheckStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.fit(&berthv1.ClusterCheckStatus{State: fleetkind.CheckRunning, Message: p.step})
+	return p.fit(&berthv1.ClusterCheckStatus{State: fleetkind.CheckRunning, Message: p.step}, maxProgress)
 }
 
 // final returns the report of a check that has ended. Its message is the most urgent cause.
@@ -142,7 +145,7 @@ func (p *report) final(now time.Time) *berthv1.ClusterCheckStatus {
 			s.State, s.Message = fleetkind.CheckIncomplete, message
 		}
 	}
-	return p.fit(s)
+	return p.fit(s, maxResults)
 }
 
 func (p *report) byUrgency() []cell {
@@ -151,8 +154,8 @@ func (p *report) byUrgency() []cell {
 	})
 }
 
-// fit completes a status with all counts, and with as many results as fit, the most urgent first.
-func (p *report) fit(s *berthv1.ClusterCheckStatus) *berthv1.ClusterCheckStatus {
+// fit completes a status with all counts, and with as many results as fit up to a limit, the most urgent first.
+func (p *report) fit(s *berthv1.ClusterCheckStatus, limit int) *berthv1.ClusterCheckStatus {
 	s.Hosts, s.StartTime = uint32(p.hosts), timestamppb.New(p.start)
 	cells, rows := p.byUrgency(), map[rowID]*berthv1.CheckRow{}
 	for _, c := range cells {
@@ -175,7 +178,7 @@ func (p *report) fit(s *berthv1.ClusterCheckStatus) *berthv1.ClusterCheckStatus 
 		s.Omitted = uint32(len(cells) - n)
 		return proto.Size(resource.Encode(s)) <= maxStatusBytes
 	}
-	if most := min(len(cells), maxResults); !list(most) {
+	if most := min(len(cells), limit); !list(most) {
 		list(sort.Search(most, func(n int) bool { return !list(n + 1) }))
 	}
 	return s

@@ -104,6 +104,8 @@ func TestHealthShowsTheLatestCheckOfEachHost(t *testing.T) {
 	expect("after the failures", "[h1 h2]")
 	check(nil, "h1", "absent")
 	expect("after a check that could not start", "[h1 h2]")
+	check(map[string]*result{"h1": skipped("busy")}, "h1")
+	expect("after h1 has skipped the test", "[h1 h2]")
 	check(map[string]*result{"h1": passed("ok")}, "h1")
 	expect("after h1 has passed", "[h2]")
 	join("h2")

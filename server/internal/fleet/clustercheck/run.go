@@ -19,6 +19,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/usage"
 )
 
 // hostWorkers is the number of hosts that are tested at a time.
@@ -32,12 +33,17 @@ type run struct {
 	// id distinguishes the run's jobs and volumes from those that an earlier one has left on a silent node.
 	id    string
 	names atomic.Uint32
-	// hosts are the selected nodes that can be tested, and peers all others that can. Both are sorted by rack and name.
+	// hosts are the selected nodes that can be tested, and peers the others that can be their partners. Both are
+	// sorted by rack and name.
 	hosts, peers []*berthv1.Node
+	// inUse has the drivers that are healthy on some host of a pool.
+	inUse map[poolDriver]bool
 }
 
+type poolDriver struct{ pool, driver string }
+
 func newRun(c *Controller, r *berthv1.Resource) *run {
-	return &run{Controller: c, owner: r.AsOwner(), report: newReport(time.Now()), id: strings.ToLower(rand.Text()[:6])}
+	return &run{Controller: c, inUse: map[poolDriver]bool{}, owner: r.AsOwner(), report: newReport(time.Now()), id: strings.ToLower(rand.Text()[:6])}
 }
 
 // name returns an unused name for a job or a volume.
@@ -105,7 +111,8 @@ func (t *run) record(ctx context.Context, row rowID, n *berthv1.Node, r *result)
 }
 
 func (t *run) selectHosts(spec *berthv1.ClusterCheck) error {
-	byName := hostsByName(t.Store.View())
+	view := t.Store.View()
+	byName, spare := hostsByName(view), withSpareCapacity(view)
 	for _, name := range spec.GetNodes() {
 		if n := byName[name]; n == nil || !selects(spec, n) {
 			return fmt.Errorf("node %q does not exist, is a bare-metal machine or is in another pool", name)
@@ -113,9 +120,14 @@ func (t *run) selectHosts(spec *berthv1.ClusterCheck) error {
 	}
 	selected := 0
 	for _, n := range slices.SortedFunc(maps.Values(byName), byRack) {
+		for _, d := range n.GetDrivers() {
+			if d.GetHealthy() {
+				t.inUse[poolDriver{poolOf(n), d.GetName()}] = true
+			}
+		}
 		switch why := untestable(n); {
 		case !selects(spec, n):
-			if why == nil && n.GetEligibility() == berthv1.Node_eligible && faultOf(n) == nil {
+			if why == nil && n.GetEligibility() == berthv1.Node_eligible && faultOf(n) == nil && spare[n.GetId()] {
 				t.peers = append(t.peers, n)
 			}
 			continue
@@ -130,6 +142,16 @@ func (t *run) selectHosts(spec *berthv1.ClusterCheck) error {
 		return errors.New("no host is selected; list them with berth node list")
 	}
 	return nil
+}
+
+// withSpareCapacity returns the IDs of the nodes on which the check's VM is likely to fit.
+func withSpareCapacity(view *state.View) map[string]bool {
+	spare := map[string]bool{}
+	for _, n := range new(usage.Cache).Report(view).Nodes {
+		capacity, used := n.GetCapacity(), n.GetAllocated()
+		spare[n.GetId()] = capacity.GetCpuMilli() >= used.GetCpuMilli()+vmCPUMilli && capacity.GetMemoryMib() >= used.GetMemoryMib()+2*vmMemoryMiB
+	}
+	return spare
 }
 
 func byRack(a, b *berthv1.Node) int {

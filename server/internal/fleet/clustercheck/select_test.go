@@ -20,7 +20,7 @@ func TestUnhealthyDriverFailsOnlyWhereThePoolUsesIt(t *testing.T) {
 	}
 	bare := node("vms", true, nil)
 	bare.Attributes = nil
-	r := &run{peers: []*berthv1.Node{node("vms", true, nil)}}
+	r := &run{inUse: map[poolDriver]bool{{"vms", "qemu"}: true}}
 	for name, c := range map[string]struct {
 		node *berthv1.Node
 		want string
@@ -67,8 +67,26 @@ func TestPartnersComeFromTheSamePoolFirst(t *testing.T) {
 	}
 }
 
+func TestGPUWithoutADriverIsTestedThroughVFIO(t *testing.T) {
+	driverless, ofPlugin := deviceSet{kind: "gpu"}, deviceSet{kind: "gpu", plugin: "example.com/gpu"}
+	if got := fmt.Sprint(deviceProbe(nil, driverless, 2, true), deviceProbe(nil, ofPlugin, 2, true)); got != "[open 1 /dev/vfio/[0-9]*] [granted gpu 2]" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestHostThatIsHeldForAnotherJobIsBusy(t *testing.T) {
+	for check, want := range map[string]berthv1.CheckResult_Outcome{
+		"held": berthv1.CheckResult_skipped, "whole_node": berthv1.CheckResult_skipped, "volume": berthv1.CheckResult_unknown,
+	} {
+		e := &berthv1.Explanation{Failed: []*berthv1.FailedCheck{{Check: "constraint"}, {Check: "driver"}, {Check: check}}}
+		if got := resultOf(unplaced(e), "").outcome; got != want {
+			t.Errorf("%s: %s, want %s", check, got, want)
+		}
+	}
+}
+
 func TestDCGMRunsOnlyOnAnIdleHost(t *testing.T) {
-	gpus := deviceSet{"gpu", "nvidia"}
+	gpus := deviceSet{kind: "gpu", driver: "nvidia"}
 	if got := fmt.Sprint(deviceProbe(nil, gpus, 8, true), deviceProbe(nil, gpus, 7, false)); got != "[nvidia dcgm] [nvidia]" {
 		t.Errorf("got %s", got)
 	}
