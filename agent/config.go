@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -158,18 +159,10 @@ func (c Config) applyDefaults() (Config, error) {
 	if !filepath.IsAbs(c.DataDir) {
 		bad("data_dir", "%q is not an absolute path", c.DataDir)
 	}
-	if c.Pool == "" {
-		c.Pool = defaultPool
-	}
-	if c.Root == "" {
-		c.Root = "/"
-	}
-	if c.MinPort == 0 {
-		c.MinPort = defaultMinPort
-	}
-	if c.MaxPort == 0 {
-		c.MaxPort = defaultMaxPort
-	}
+	c.Pool = cmp.Or(c.Pool, defaultPool)
+	c.Root = cmp.Or(c.Root, "/")
+	c.MinPort = cmp.Or(c.MinPort, defaultMinPort)
+	c.MaxPort = cmp.Or(c.MaxPort, defaultMaxPort)
 	if c.Watch <= 0 {
 		c.Watch = defaultWatch
 	}

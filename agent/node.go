@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -179,15 +180,11 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 		Address: a.cfg.Address, MinPort: a.cfg.MinPort, MaxPort: a.cfg.MaxPort, ReservedPorts: a.cfg.Reserved.Ports,
 		Version: a.cfg.Version, BootId: r.BootID, FeatureLevel: berthv1.FeatureLevel(),
 	}
-	if n.Name == "" {
-		n.Name = r.Hostname
-	}
+	n.Name = cmp.Or(n.Name, r.Hostname)
 	if n.Name == "" {
 		n.Name, _ = os.Hostname()
 	}
-	if n.Arch == "" {
-		n.Arch = runtime.GOARCH
-	}
+	n.Arch = cmp.Or(n.Arch, runtime.GOARCH)
 	if n.Address == "" {
 		n.Address = a.defaultAddress(n.GetHardware().GetNics())
 	}
@@ -272,9 +269,7 @@ func probeOne(ctx context.Context, d drivers.Driver) (*berthv1.DriverInfo, error
 	}
 	driverInfo := d.Info()
 	info.Name = driverInfo.Name
-	if info.Version == "" {
-		info.Version = driverInfo.Version
-	}
+	info.Version = cmp.Or(info.Version, driverInfo.Version)
 	if len(info.GetCapabilities()) == 0 {
 		for _, c := range driverInfo.Capabilities {
 			info.Capabilities = append(info.Capabilities, string(c))

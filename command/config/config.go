@@ -7,6 +7,7 @@
 package config
 
 import (
+	"cmp"
 	"net"
 	"strconv"
 	"time"
@@ -201,9 +202,7 @@ func (c *Config) Listen(address string, port int) string { return withPort(addre
 
 // withPort returns text as host:port, using host and port for the missing parts.
 func withPort(text, host string, port int) string {
-	if text == "" {
-		text = host
-	}
+	text = cmp.Or(text, host)
 	if h, p, err := net.SplitHostPort(text); err == nil {
 		return net.JoinHostPort(h, p)
 	}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
@@ -161,12 +162,8 @@ func (c *Config) Check() error {
 	c.Agent.Conditions.check(report)
 	c.Agent.Metal.check(c.Agent.Drivers, report)
 	low, high := c.Agent.MinPort, c.Agent.MaxPort
-	if low == 0 {
-		low = 20000
-	}
-	if high == 0 {
-		high = 32000
-	}
+	low = cmp.Or(low, 20000)
+	high = cmp.Or(high, 32000)
 	if low > high {
 		report("agent.min_port", "set it to at most agent.max_port", "the dynamic port range %d-%d is empty", low, high)
 	}

@@ -51,20 +51,18 @@ func listJobs(ctx context.Context, c *client.Client, q *berthv1.ListFinishedJobs
 }
 
 func printJobs(a *cli.App, jobs []*berthv1.FinishedJob) error {
-	if len(jobs) == 0 {
-		a.Printf("No finished jobs match.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "JOB", Shrink: 16}, ui.Column{Title: "USER", Drop: 2},
-		ui.Column{Title: "RESULT"}, ui.Column{Title: "FINISHED"}, ui.Column{Title: "RAN", Drop: 3}, ui.Column{Title: "REASON", Drop: 4, Shrink: 20})
-	for _, f := range jobs {
-		var reason string
-		if f.GetReason() != "" {
-			reason = cmp.Or(f.GetLast().GetReason(), f.GetReason())
-		}
-		t.Add(f.GetId(), f.GetNamespace(), f.GetName(), formatUser(f.GetUser()), ui.Status(f.GetResult()), formatTime(f.GetFinishTime()), runTime(f), reason)
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.FinishedJob]{
+		Empty: "No finished jobs match.",
+		Columns: []ui.Column{{Title: "ID"}, {Title: "NAMESPACE", Drop: 1}, {Title: "JOB", Shrink: 16}, {Title: "USER", Drop: 2},
+			{Title: "RESULT"}, {Title: "FINISHED"}, {Title: "RAN", Drop: 3}, {Title: "REASON", Drop: 4, Shrink: 20}},
+		Row: func(f *berthv1.FinishedJob) []any {
+			var reason string
+			if f.GetReason() != "" {
+				reason = cmp.Or(f.GetLast().GetReason(), f.GetReason())
+			}
+			return []any{f.GetId(), f.GetNamespace(), f.GetName(), formatUser(f.GetUser()), ui.Status(f.GetResult()), formatTime(f.GetFinishTime()), runTime(f), reason}
+		},
+	}.Print(a, jobs)
 }
 
 func runTime(f *berthv1.FinishedJob) string {

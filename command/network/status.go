@@ -126,19 +126,17 @@ func (a *app) printNetwork(r *berthv1.Resource) {
 }
 
 func (a *app) printAttachments(attachments []*berthv1.Attachment) error {
-	if len(attachments) == 0 {
-		a.Printf("No attachments.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "INSTANCE"}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "NETWORK"}, ui.Column{Title: "ADDRESSES"},
-		ui.Column{Title: "MAC", Drop: 2}, ui.Column{Title: "NODE"}, ui.Column{Title: "ALLOC", Drop: 1}, ui.Column{Title: "SECURITY GROUPS", Shrink: 15})
-	for _, at := range attachments {
-		var addresses []string
-		for _, address := range at.GetGrant().IPs() {
-			addresses = append(addresses, address.String())
-		}
-		t.Add(at.GetInstance(), a.NamespaceCell(at.GetNamespace()), at.GetGrant().GetNetwork(), strings.Join(addresses, " "), at.GetGrant().GetMac(),
-			at.GetNodeName(), cmp.Or(ui.ShortID(at.GetAllocId()), "reserved"), strings.Join(at.GetSecurityGroups(), " "))
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.Attachment]{
+		Empty: "No attachments.",
+		Columns: []ui.Column{{Title: "INSTANCE"}, {Title: "NAMESPACE", Drop: 1}, {Title: "NETWORK"}, {Title: "ADDRESSES"},
+			{Title: "MAC", Drop: 2}, {Title: "NODE"}, {Title: "ALLOC", Drop: 1}, {Title: "SECURITY GROUPS", Shrink: 15}},
+		Row: func(at *berthv1.Attachment) []any {
+			var addresses []string
+			for _, address := range at.GetGrant().IPs() {
+				addresses = append(addresses, address.String())
+			}
+			return []any{at.GetInstance(), a.NamespaceCell(at.GetNamespace()), at.GetGrant().GetNetwork(), strings.Join(addresses, " "), at.GetGrant().GetMac(),
+				at.GetNodeName(), cmp.Or(ui.ShortID(at.GetAllocId()), "reserved"), strings.Join(at.GetSecurityGroups(), " ")}
+		},
+	}.Print(a.App, attachments)
 }

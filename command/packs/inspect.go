@@ -139,21 +139,19 @@ func (a *app) printOutput(p *berthv1.PackProgress) error {
 }
 
 func (a *app) printActions(actions []*berthv1.PackAction) error {
-	if len(actions) == 0 {
-		a.Printf("The pack has no actions.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "ACTION"}, ui.Column{Title: "PARAMETERS", Shrink: 16}, ui.Column{Title: "DESCRIPTION", Shrink: 20})
-	for _, action := range actions {
-		var parameters []string
-		for _, p := range action.GetParameters() {
-			text := p.GetName() + "=VALUE"
-			if p.Default != nil {
-				text = "[" + text + "]"
+	return cli.Table[*berthv1.PackAction]{
+		Empty:   "The pack has no actions.",
+		Columns: []ui.Column{{Title: "ACTION"}, {Title: "PARAMETERS", Shrink: 16}, {Title: "DESCRIPTION", Shrink: 20}},
+		Row: func(action *berthv1.PackAction) []any {
+			var parameters []string
+			for _, p := range action.GetParameters() {
+				text := p.GetName() + "=VALUE"
+				if p.Default != nil {
+					text = "[" + text + "]"
+				}
+				parameters = append(parameters, text)
 			}
-			parameters = append(parameters, text)
-		}
-		t.Add(action.GetName(), strings.Join(parameters, " "), action.GetDescription())
-	}
-	return a.Table(t)
+			return []any{action.GetName(), strings.Join(parameters, " "), action.GetDescription()}
+		},
+	}.Print(a.App, actions)
 }

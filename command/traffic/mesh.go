@@ -38,21 +38,19 @@ func meshCalls(a *cli.App) *cobra.Command {
 }
 
 func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) error {
-	if len(resp.GetCalls()) == 0 {
-		a.Printf("No sidecar or load balancer has reported calls in the last %s.\n", resp.GetWindow().AsDuration())
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "CALLER", Shrink: 16}, ui.Column{Title: "SERVICE", Shrink: 12}, ui.Column{Title: "CALLS"},
-		ui.Column{Title: "RATE", Drop: 1}, ui.Column{Title: "ERRORS"}, ui.Column{Title: "DENIED"}, ui.Column{Title: "LATENCY", Drop: 2})
-	for _, c := range resp.GetCalls() {
-		latency := "-"
-		if c.GetRequests() > 0 {
-			latency = fmt.Sprintf("%dms", c.GetMeanLatency().AsDuration().Milliseconds())
-		}
-		t.Add(traffickind.FormatCaller(c.GetCaller()), c.GetNamespace()+"/"+c.GetService(), fmt.Sprint(c.GetRequests()),
-			fmt.Sprintf("%.1f/s", c.GetRate()), fmt.Sprint(c.GetErrors()), fmt.Sprint(c.GetDenied()), latency)
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.ServiceCalls]{
+		Empty: fmt.Sprintf("No sidecar or load balancer has reported calls in the last %s.", resp.GetWindow().AsDuration()),
+		Columns: []ui.Column{{Title: "CALLER", Shrink: 16}, {Title: "SERVICE", Shrink: 12}, {Title: "CALLS"},
+			{Title: "RATE", Drop: 1}, {Title: "ERRORS"}, {Title: "DENIED"}, {Title: "LATENCY", Drop: 2}},
+		Row: func(c *berthv1.ServiceCalls) []any {
+			latency := "-"
+			if c.GetRequests() > 0 {
+				latency = fmt.Sprintf("%dms", c.GetMeanLatency().AsDuration().Milliseconds())
+			}
+			return []any{traffickind.FormatCaller(c.GetCaller()), c.GetNamespace() + "/" + c.GetService(), fmt.Sprint(c.GetRequests()),
+				fmt.Sprintf("%.1f/s", c.GetRate()), fmt.Sprint(c.GetErrors()), fmt.Sprint(c.GetDenied()), latency}
+		},
+	}.Print(a, resp.GetCalls())
 }
 
 func meshBundle(a *cli.App) *cobra.Command {

@@ -29,15 +29,13 @@ func serviceList(a *cli.App) *cobra.Command {
 		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.ServiceSummary, error) {
 			return client.All(ctx, c.Services.ListServices, &berthv1.ListServicesRequest{Filter: filter}, (*berthv1.ListServicesResponse).GetServices)
 		}, func(list []*berthv1.ServiceSummary) error {
-			if len(list) == 0 {
-				a.Printf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }\n", a.Client.Namespace())
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
-			for _, s := range list {
-				t.Add(s.GetName(), s.GetNamespace(), follow.FormatReadyCount(s.GetReady(), s.GetInstances()-s.GetStandby(), s.GetStandby()), strings.Join(s.GetTags(), " "))
-			}
-			return a.Table(t)
+			return cli.Table[*berthv1.ServiceSummary]{
+				Empty:   fmt.Sprintf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }", a.Client.Namespace()),
+				Columns: []ui.Column{{Title: "SERVICE"}, {Title: "NAMESPACE", Drop: 2}, {Title: "READY", Right: true}, {Title: "TAGS", Shrink: 8, Drop: 1}},
+				Row: func(s *berthv1.ServiceSummary) []any {
+					return []any{s.GetName(), s.GetNamespace(), follow.FormatReadyCount(s.GetReady(), s.GetInstances()-s.GetStandby(), s.GetStandby()), strings.Join(s.GetTags(), " ")}
+				},
+			}.Print(a, list)
 		})
 	cli.RegisterFilter(cmd, &filter, `name == "web"`)
 	return cmd

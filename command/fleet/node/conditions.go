@@ -139,16 +139,14 @@ func (a *app) nodeCrashes() *cobra.Command {
 }
 
 func (a *app) listCrashes(groups []*berthv1.CrashGroup) error {
-	if len(groups) == 0 {
-		a.Printf("No node reports a kernel crash.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "SIGNATURE"}, ui.Column{Title: "CRASHES", Right: true}, ui.Column{Title: "NODES", Right: true},
-		ui.Column{Title: "LATEST", Drop: 1}, ui.Column{Title: "KERNELS", Drop: 2, Shrink: 8}, ui.Column{Title: "CAUSE", Shrink: 20})
-	for _, g := range groups {
-		t.Add(g.GetSignature(), int(g.GetCount()), len(g.GetNodes()), ui.Ago(g.GetLatest().GetTime(), time.Now()), strings.Join(g.GetKernels(), " "), g.GetLatest().GetTitle())
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.CrashGroup]{
+		Empty: "No node reports a kernel crash.",
+		Columns: []ui.Column{{Title: "SIGNATURE"}, {Title: "CRASHES", Right: true}, {Title: "NODES", Right: true},
+			{Title: "LATEST", Drop: 1}, {Title: "KERNELS", Drop: 2, Shrink: 8}, {Title: "CAUSE", Shrink: 20}},
+		Row: func(g *berthv1.CrashGroup) []any {
+			return []any{g.GetSignature(), int(g.GetCount()), len(g.GetNodes()), ui.Ago(g.GetLatest().GetTime(), time.Now()), strings.Join(g.GetKernels(), " "), g.GetLatest().GetTitle()}
+		},
+	}.Print(a.App, groups)
 }
 
 func (a *app) printCrashGroup(g *berthv1.CrashGroup) {

@@ -80,20 +80,18 @@ func (a *app) devicePartition() *cobra.Command {
 }
 
 func (a *app) printDeviceList(devices []*berthv1.Device) error {
-	if len(devices) == 0 {
-		a.Printf("No devices are offered.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 3}, ui.Column{Title: "CELL", Right: true},
-		ui.Column{Title: "LINKS", Shrink: 8, Drop: 2}, ui.Column{Title: "HEALTH", Shrink: 12})
-	for _, d := range devices {
-		health := ui.Status("healthy")
-		if !d.GetHealthy() {
-			health = ui.Cell{Text: "unhealthy: " + ui.OneLine(d.GetHealthReason()), Style: ui.Bad}
-		}
-		t.Add(d.GetId(), deviceKind(d), d.GetModel(), formatOptional(d.GetCell()), formatLinks(d), health)
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.Device]{
+		Empty: "No devices are offered.",
+		Columns: []ui.Column{{Title: "DEVICE", Shrink: 12}, {Title: "KIND"}, {Title: "MODEL", Shrink: 8, Drop: 3}, {Title: "CELL", Right: true},
+			{Title: "LINKS", Shrink: 8, Drop: 2}, {Title: "HEALTH", Shrink: 12}},
+		Row: func(d *berthv1.Device) []any {
+			health := ui.Status("healthy")
+			if !d.GetHealthy() {
+				health = ui.Cell{Text: "unhealthy: " + ui.OneLine(d.GetHealthReason()), Style: ui.Bad}
+			}
+			return []any{d.GetId(), deviceKind(d), d.GetModel(), formatOptional(d.GetCell()), formatLinks(d), health}
+		},
+	}.Print(a.App, devices)
 }
 
 // deviceKind returns the kind, with the profile of a MIG instance.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -34,10 +35,7 @@ func (a *app) warnNodeDisks(ctx context.Context, c *client.Client, n *berthv1.No
 		if names[instance] == nil {
 			instances = append(instances, instance)
 		}
-		name := d.GetDisk()
-		if name == "" {
-			name = "sticky disk"
-		}
+		name := cmp.Or(d.GetDisk(), "sticky disk")
 		names[instance], current[d.GetId()] = append(names[instance], name), true
 	}
 	slices.Sort(instances)

@@ -49,17 +49,15 @@ func (a *app) listMaintenances(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	return cli.ShowList(a.App, all, func() error {
-		if len(all) == 0 {
-			a.Printf("No maintenances. Start one with: berth node maintain start\n")
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 10}, ui.Column{Title: "STATE"}, ui.Column{Title: "NODES"},
-			ui.Column{Title: "CREATED", Drop: 1}, ui.Column{Title: "REASON", Shrink: 20, Drop: 2})
-		for _, r := range all {
-			s := fleetkind.MaintenanceStatus(r)
-			t.Add(r.GetName(), ui.Status(cmp.Or(s.GetState(), "pending")), s.GetProgress(), ui.Ago(r.GetCreateTime(), time.Now()), ui.OneLine(s.GetReason()))
-		}
-		return a.Table(t)
+		return cli.Table[*berthv1.Resource]{
+			Empty: "No maintenances. Start one with: berth node maintain start",
+			Columns: []ui.Column{{Title: "NAME", Shrink: 10}, {Title: "STATE"}, {Title: "NODES"},
+				{Title: "CREATED", Drop: 1}, {Title: "REASON", Shrink: 20, Drop: 2}},
+			Row: func(r *berthv1.Resource) []any {
+				s := fleetkind.MaintenanceStatus(r)
+				return []any{r.GetName(), ui.Status(cmp.Or(s.GetState(), "pending")), s.GetProgress(), ui.Ago(r.GetCreateTime(), time.Now()), ui.OneLine(s.GetReason())}
+			},
+		}.Print(a.App, all)
 	})
 }
 

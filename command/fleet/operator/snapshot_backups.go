@@ -65,29 +65,27 @@ func (a *app) listBackups(ctx context.Context, args []string, passphraseFile str
 }
 
 func (a *app) printBackups(all []*berthv1.ClusterBackup) error {
-	if len(all) == 0 {
-		a.Printf("No cluster backups found.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "CLUSTER"}, ui.Column{Title: "REVISION", Right: true, Drop: 3},
-		ui.Column{Title: "IMAGE FILES", Right: true, Drop: 2}, ui.Column{Title: "SIZE", Right: true, Drop: 1}, ui.Column{Title: "STATUS"})
-	for _, b := range all {
-		status := "complete"
-		if b.GetDamaged() {
-			status = "in a damaged repository"
-		} else if n := b.GetMissingImageFiles(); n > 0 {
-			status = "lacks " + ui.Count(int(n), "image file")
-		}
-		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), bytesize.Format(b.GetSize()), status)
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.ClusterBackup]{
+		Empty: "No cluster backups found.",
+		Columns: []ui.Column{{Title: "BACKUP"}, {Title: "CREATED"}, {Title: "CLUSTER"}, {Title: "REVISION", Right: true, Drop: 3},
+			{Title: "IMAGE FILES", Right: true, Drop: 2}, {Title: "SIZE", Right: true, Drop: 1}, {Title: "STATUS"}},
+		Row: func(b *berthv1.ClusterBackup) []any {
+			status := "complete"
+			if b.GetDamaged() {
+				status = "in a damaged repository"
+			} else if n := b.GetMissingImageFiles(); n > 0 {
+				status = "lacks " + ui.Count(int(n), "image file")
+			}
+			return []any{b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), bytesize.Format(b.GetSize()), status}
+		},
+	}.Print(a.App, all)
 }
 
 // restoreImages uploads the image files that the cluster has lost and the source has. It returns their
 // number.
 func (a *app) restoreImages(ctx context.Context, c *client.Client, source *Source) (restored int, err error) {
 	missing, err := c.Operator.ListMissingImageFiles(ctx, &berthv1.ListMissingImageFilesRequest{})
-	if err != nil && source.Backup == nil { // only the warning is lost, as with an older server
+	if err != nil && source.Backup == nil { // only the warning is lost
 		return 0, nil
 	} else if err != nil || len(missing.GetDigests()) == 0 {
 		return 0, err

@@ -59,8 +59,7 @@ func (a *app) writeBackup(ctx context.Context, c *client.Client, w io.Writer, pa
 		if err != nil {
 			return size, err
 		}
-		// Older servers have no keyring service, and do not encrypt.
-		if status, _ := c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{Stale: true}); status.GetEncrypted() {
+		if status, _ := c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{Stale: true}); status.GetEncrypted() { // an error only loses the warning
 			a.Note("Warning: this snapshot cannot be restored if all servers lose their key file. For a complete backup, add -%s.", PassphraseFlag)
 		}
 		return size, nil

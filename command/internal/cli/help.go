@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -17,10 +18,7 @@ func (a *App) Help(cmd *cobra.Command, _ []string) {
 	if unknownSubcommand(cmd) != nil {
 		return // Execute reports it
 	}
-	width := a.Term.Width
-	if width == 0 {
-		width = 100
-	}
+	width := cmp.Or(a.Term.Width, 100)
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s.\n\n", cmd.Short)
 	if cmd.Long != "" {

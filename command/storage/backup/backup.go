@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -153,20 +154,18 @@ func listVolumeBackups(ctx context.Context, a *cli.App, c *client.Client, ref *b
 		return err
 	}
 	return cli.ShowList(a, r.GetBackups(), func() error {
-		if len(r.GetBackups()) == 0 {
-			a.Printf("No backups found. Create one with: berth backup create volume/%s\n", ref.GetName())
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT"},
-			ui.Column{Title: "VOLUME ID"}, ui.Column{Title: "NOTES"})
-		for _, b := range r.GetBackups() {
-			notes := storage.BackupNotes(b.GetSettings().GetEncrypted(), b.GetDamaged())
-			if b.GetVolume() != ref.GetName() {
-				notes = append(notes, "named "+b.GetVolume())
-			}
-			t.Add(b.GetId(), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()), b.GetContent(), cmp.Or(ui.ShortID(b.GetVolumeId()), "-"), cmp.Or(strings.Join(notes, ", "), "-"))
-		}
-		return a.Table(t)
+		return cli.Table[*berthv1.VolumeBackup]{
+			Empty: fmt.Sprintf("No backups found. Create one with: berth backup create volume/%s", ref.GetName()),
+			Columns: []ui.Column{{Title: "BACKUP"}, {Title: "CREATED"}, {Title: "SIZE", Right: true}, {Title: "CONTENT"},
+				{Title: "VOLUME ID"}, {Title: "NOTES"}},
+			Row: func(b *berthv1.VolumeBackup) []any {
+				notes := storage.BackupNotes(b.GetSettings().GetEncrypted(), b.GetDamaged())
+				if b.GetVolume() != ref.GetName() {
+					notes = append(notes, "named "+b.GetVolume())
+				}
+				return []any{b.GetId(), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()), b.GetContent(), cmp.Or(ui.ShortID(b.GetVolumeId()), "-"), cmp.Or(strings.Join(notes, ", "), "-")}
+			},
+		}.Print(a, r.GetBackups())
 	})
 }
 

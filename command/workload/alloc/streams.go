@@ -95,17 +95,15 @@ func allocFS(a *cli.App) *cobra.Command {
 }
 
 func printFiles(a *cli.App, files []*berthv1.FileInfo) error {
-	if len(files) == 0 {
-		a.Printf("The directory is empty.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "MODE", Drop: 2}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "MODIFIED", Drop: 1}, ui.Column{Title: "NAME"})
-	for _, f := range files {
-		name := f.GetName()
-		if f.GetIsDir() {
-			name = strings.TrimSuffix(name, "/") + "/"
-		}
-		t.Add(f.GetMode(), bytesize.Format(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime(), time.Now()), name)
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.FileInfo]{
+		Empty:   "The directory is empty.",
+		Columns: []ui.Column{{Title: "MODE", Drop: 2}, {Title: "SIZE", Right: true}, {Title: "MODIFIED", Drop: 1}, {Title: "NAME"}},
+		Row: func(f *berthv1.FileInfo) []any {
+			name := f.GetName()
+			if f.GetIsDir() {
+				name = strings.TrimSuffix(name, "/") + "/"
+			}
+			return []any{f.GetMode(), bytesize.Format(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime(), time.Now()), name}
+		},
+	}.Print(a, files)
 }

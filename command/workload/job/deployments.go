@@ -36,18 +36,16 @@ func deploymentList(a *cli.App) *cobra.Command {
 	cmd := cli.List(a, "list", "List deployments", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Deployment, error) {
 		return client.All(ctx, c.Deployments.ListDeployments, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter}, (*berthv1.ListDeploymentsResponse).GetDeployments)
 	}, func(list []*berthv1.Deployment) error {
-		if len(list) == 0 {
-			a.Printf("No deployments in namespace %s. Only jobs with an update block have deployments.\n", a.Client.Namespace())
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "DEPLOYMENT"}, ui.Column{Title: "JOB", Shrink: 8}, cli.NamespaceColumn, ui.Column{Title: "VERSION", Right: true},
-			ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "STARTED", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
-		for _, d := range list {
-			healthy, desired := deploymentTotals(d)
-			t.Add(ui.ShortID(d.GetId()), d.GetJob(), a.NamespaceCell(d.GetNamespace()), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
-				ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
-		}
-		return a.Table(t)
+		return cli.Table[*berthv1.Deployment]{
+			Empty: fmt.Sprintf("No deployments in namespace %s. Only jobs with an update block have deployments.", a.Client.Namespace()),
+			Columns: []ui.Column{{Title: "DEPLOYMENT"}, {Title: "JOB", Shrink: 8}, cli.NamespaceColumn, {Title: "VERSION", Right: true},
+				{Title: "STATUS"}, {Title: "HEALTHY", Right: true}, {Title: "STARTED", Drop: 2}, {Title: "REASON", Shrink: 8, Drop: 1}},
+			Row: func(d *berthv1.Deployment) []any {
+				healthy, desired := deploymentTotals(d)
+				return []any{ui.ShortID(d.GetId()), d.GetJob(), a.NamespaceCell(d.GetNamespace()), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
+					ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason()}
+			},
+		}.Print(a, list)
 	})
 	cmd.Flags().StringVar(&job, "job", "", "list only the deployments of this `job`")
 	cli.RegisterFilter(cmd, &filter, `status == "running"`)

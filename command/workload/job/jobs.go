@@ -54,26 +54,24 @@ func listJobs(ctx context.Context, a *cli.App, c *client.Client, owned bool) err
 		return err
 	}
 	return cli.ShowList(a, jobs, func() error {
-		if len(jobs) == 0 {
-			a.Printf("No jobs in namespace %s. Write an example spec with: berth job init\n", c.Namespace())
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, ui.Column{Title: "TYPE", Drop: 5},
-			ui.Column{Title: "STATUS", Drop: 4}, ui.Column{Title: "RUNNING", Right: true, Drop: 6},
-			ui.Column{Title: "HEALTH", Drop: 1}, ui.Column{Title: "READY", Right: true, Drop: 2}, ui.Column{Title: "WAITING", Right: true, Drop: 7},
-			ui.Column{Title: "VERSION", Right: true, Drop: 8}, ui.Column{Title: "SUBMITTED", Drop: 9}, ui.Column{Title: "OWNER", Drop: 3},
-			ui.Column{Title: "REASON", Shrink: 24, Drop: 3})
-		for _, j := range jobs {
-			var sum berthv1.GroupSummary
-			for _, g := range j.GetGroups() {
-				sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
-			}
-			h := j.GetHealth()
-			t.Add(j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
-				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), follow.FormatReady(h), nonZero(sum.GetQueued()),
-				j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), j.GetOwner(), h.GetReason())
-		}
-		return a.Table(t)
+		return cli.Table[*berthv1.JobSummary]{
+			Empty: fmt.Sprintf("No jobs in namespace %s. Write an example spec with: berth job init", c.Namespace()),
+			Columns: []ui.Column{{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, {Title: "TYPE", Drop: 5},
+				{Title: "STATUS", Drop: 4}, {Title: "RUNNING", Right: true, Drop: 6},
+				{Title: "HEALTH", Drop: 1}, {Title: "READY", Right: true, Drop: 2}, {Title: "WAITING", Right: true, Drop: 7},
+				{Title: "VERSION", Right: true, Drop: 8}, {Title: "SUBMITTED", Drop: 9}, {Title: "OWNER", Drop: 3},
+				{Title: "REASON", Shrink: 24, Drop: 3}},
+			Row: func(j *berthv1.JobSummary) []any {
+				var sum berthv1.GroupSummary
+				for _, g := range j.GetGroups() {
+					sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
+				}
+				h := j.GetHealth()
+				return []any{j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
+					fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), follow.FormatReady(h), nonZero(sum.GetQueued()),
+					j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), j.GetOwner(), h.GetReason()}
+			},
+		}.Print(a, jobs)
 	})
 }
 

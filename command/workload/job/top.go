@@ -171,16 +171,14 @@ func printUsage(a *cli.App, rows []taskUsage, long bool) error {
 		}
 		return a.PrintJSON(raw)
 	}
-	if len(rows) == 0 {
-		a.Printf("No running task reports its usage.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "ALLOC", Drop: 3}, cli.NamespaceColumn, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "TASK", Shrink: 10},
-		ui.Column{Title: "NODE", Shrink: 6, Drop: 4}, ui.Column{Title: "CPU", Right: true}, ui.Column{Title: "MEMORY", Right: true},
-		ui.Column{Title: "GRANTED", Right: true, Drop: 2}, ui.Column{Title: "PIDS", Right: true, Drop: 5})
-	for _, r := range rows {
-		t.Add(cli.FormatID(r.AllocID, long), a.NamespaceCell(r.Namespace), r.Job, fmt.Sprintf("%s[%d]/%s", r.Group, r.Index, r.Task), r.NodeName,
-			fmt.Sprintf("%dm", r.CPUMilli), bytesize.Format(r.MemoryBytes), bytesize.Format(r.GrantedMemoryBytes), r.Pids)
-	}
-	return a.Table(t)
+	return cli.Table[taskUsage]{
+		Empty: "No running task reports its usage.",
+		Columns: []ui.Column{{Title: "ALLOC", Drop: 3}, cli.NamespaceColumn, {Title: "JOB", Shrink: 8}, {Title: "TASK", Shrink: 10},
+			{Title: "NODE", Shrink: 6, Drop: 4}, {Title: "CPU", Right: true}, {Title: "MEMORY", Right: true},
+			{Title: "GRANTED", Right: true, Drop: 2}, {Title: "PIDS", Right: true, Drop: 5}},
+		Row: func(r taskUsage) []any {
+			return []any{cli.FormatID(r.AllocID, long), a.NamespaceCell(r.Namespace), r.Job, fmt.Sprintf("%s[%d]/%s", r.Group, r.Index, r.Task), r.NodeName,
+				fmt.Sprintf("%dm", r.CPUMilli), bytesize.Format(r.MemoryBytes), bytesize.Format(r.GrantedMemoryBytes), r.Pids}
+		},
+	}.Print(a, rows)
 }

@@ -46,21 +46,19 @@ func evalList(a *cli.App) *cobra.Command {
 }
 
 func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) error {
-	if len(evals) == 0 {
-		a.Printf("No evaluations.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "EVALUATION"}, ui.Column{Title: "JOB", Shrink: 10}, cli.NamespaceColumn, ui.Column{Title: "VERSION", Right: true, Drop: 3},
-		ui.Column{Title: "TRIGGER", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "PLACED", Right: true, Drop: 1}, ui.Column{Title: "CREATED", Drop: 4})
-	for _, e := range evals {
-		var wanted, placed uint32
-		for _, g := range e.GetGroups() {
-			wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
-		}
-		t.Add(cli.FormatID(e.GetId(), long), e.GetJob(), a.NamespaceCell(e.GetNamespace()), e.GetJobVersion(), formatEnum(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
-			fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now()))
-	}
-	return a.Table(t)
+	return cli.Table[*berthv1.Evaluation]{
+		Empty: "No evaluations.",
+		Columns: []ui.Column{{Title: "EVALUATION"}, {Title: "JOB", Shrink: 10}, cli.NamespaceColumn, {Title: "VERSION", Right: true, Drop: 3},
+			{Title: "TRIGGER", Drop: 2}, {Title: "STATUS"}, {Title: "PLACED", Right: true, Drop: 1}, {Title: "CREATED", Drop: 4}},
+		Row: func(e *berthv1.Evaluation) []any {
+			var wanted, placed uint32
+			for _, g := range e.GetGroups() {
+				wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
+			}
+			return []any{cli.FormatID(e.GetId(), long), e.GetJob(), a.NamespaceCell(e.GetNamespace()), e.GetJobVersion(), formatEnum(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
+				fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now())}
+		},
+	}.Print(a, evals)
 }
 
 // formatEnum replaces the underscores in an enum value's name with spaces.

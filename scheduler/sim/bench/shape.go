@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"fmt"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -190,10 +191,7 @@ func drawShapes(cfg *Config, types []hardware, d *rng) ([]shape, error) {
 func amountOf(r *berthv1.Resources) amount {
 	a := amount{milli: int64(r.GetCpuMilli()) + int64(r.GetCores())*2000, memory: int64(r.GetMemoryMib())}
 	for _, d := range r.GetDevices() {
-		share := int64(d.GetShareMilli())
-		if share == 0 {
-			share = 1000
-		}
+		share := cmp.Or(int64(d.GetShareMilli()), 1000)
 		a.gpus += int64(d.GetCount()) * share
 	}
 	for _, h := range r.GetHugepages() {

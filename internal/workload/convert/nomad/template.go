@@ -76,9 +76,7 @@ func translateTemplate(text, left, right string) (string, []translate.Note, erro
 	if t.err != nil {
 		return "", nil, t.err
 	}
-	if right == "" {
-		right = "}}"
-	}
+	right = cmp.Or(right, "}}")
 	var b strings.Builder
 	offset := 0
 	for _, e := range t.edits {

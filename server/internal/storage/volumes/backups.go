@@ -119,13 +119,8 @@ func (m *Manager) reconcileBackups(ctx context.Context, key controller.Key) (tim
 
 // Backups lists a namespace's backups of the volumes that have or have had a name, oldest first.
 func (m *Manager) Backups(ctx context.Context, namespace, name, target string) ([]*berthv1.VolumeBackup, error) {
-	order := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_list_backups}
-	result, err := m.readRepository(ctx, namespace, name, target, order)
-	// An older agent lists the backups of every owner, and does not report their volumes' IDs.
-	since := cmp.Or(order.GetBackupScope().GetUnrecordedSince(), volumerules.Find(m.cfg.Store.View(), namespace, name).GetCreateTime())
-	return slices.DeleteFunc(result.GetBackups(), func(b *berthv1.VolumeBackup) bool {
-		return b.GetVolumeId() == "" && (since == nil || b.GetCreateTime().AsTime().Before(since.AsTime()))
-	}), err
+	result, err := m.readRepository(ctx, namespace, name, target, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_list_backups})
+	return result.GetBackups(), err
 }
 
 // Verify reads a backup completely. An empty id selects the newest of the volume that has the name.
@@ -147,7 +142,7 @@ func selectToVerify(all []*berthv1.VolumeBackup, name, id string, current *berth
 		return selectBackup(all, name, id, current)
 	}
 	for _, b := range slices.Backward(all) {
-		if b.GetVolumeId() == current.GetState().GetId() || b.GetVolumeId() == "" { // an older agent reports no ID
+		if b.GetVolumeId() == current.GetState().GetId() {
 			return b, nil
 		}
 	}
