@@ -38,7 +38,7 @@ func TestBackupSourceLookupFails(t *testing.T) {
 		"the VM is unavailable":         {lookups: sourceLookups{vmErr: failure(problem.Unavailable)}},
 		"the allocation is unavailable": {lookups: sourceLookups{allocErr: failure(problem.Unavailable)}},
 		"a job has several VMs":         {lookups: sourceLookups{vmErr: failure(problem.Invalid)}},
-		"the server has no VM service":  {lookups: sourceLookups{vmErr: failure(problem.Unsupported)}, runs: true},
+		"no VM has the name":            {lookups: sourceLookups{vmErr: failure(problem.NotFound)}, runs: true},
 	} {
 		a, _, _ := clitest.App()
 		a.Client = &client.Client{VMs: tc.lookups, Allocs: tc.lookups}
