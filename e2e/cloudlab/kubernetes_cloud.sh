@@ -15,6 +15,7 @@ enter_cloud() {
 		  ranges           = ["203.0.113.10-203.0.113.99"]
 		  router_addresses = ["203.0.113.254"]
 		}
+		egress_policy "default" { allow_addresses = ["192.0.2.254:8000"] }
 		vm_size "worker" {
 		  cpus         = 1
 		  memory       = "$1"

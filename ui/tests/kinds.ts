@@ -76,6 +76,7 @@ export const cases: Record<string, Case> = {
   image_policy: { edit: { mode: "audit" } },
   sidecar: { edit: { skip_meta: { logs: "keep" } } },
   admission_webhook: { spec: { url: `https://${closed}/admit`, mode: "warn" }, edit: { timeout: "1.5s" } },
+  egress_policy: { edit: { deny_addresses: ["10.99.0.0/16"] } },
   limits: {},
   default_limits: {},
 };

@@ -221,7 +221,7 @@ func (p *pools) create(ctx context.Context, pool string) error {
 // vmLabel on a bootstrap token names its VM.
 const vmLabel = "berth.local/vm"
 
-// revokeTokens deletes the bootstrap tokens that no VM needs, because the project's viewers can read them in the user data.
+// revokeTokens deletes the bootstrap tokens that no VM needs, because they stay readable in the user data.
 func (p *pools) revokeTokens(ctx context.Context, inv *inventory) error {
 	secrets := p.kube.CoreV1().Secrets(metav1.NamespaceSystem)
 	tokens, err := secrets.List(ctx, metav1.ListOptions{LabelSelector: vmLabel})

@@ -43,7 +43,9 @@ function Confirm({ label, subject, credentials }: { label: string; subject: stri
   const confirm = () => api.POST("/v1/auth/confirm", { body: { credentials: credentials.map(selectorOf) } });
   return (
     <Action label={label} title={`Confirm ${subject}?`} need={["admin"]} run={confirm}>
-      <p>A confirmed credential works as it did when the snapshot was saved, with the password and roles of that time.</p>
+      <p>
+        A confirmed credential works as it did when the snapshot was saved, with the password and roles of that time.
+      </p>
     </Action>
   );
 }
