@@ -97,7 +97,11 @@ require (
 
 require github.com/spiffe/go-spiffe/v2 v2.8.1
 
-require gopkg.in/yaml.v3 v3.0.1 // indirect
+require (
+	github.com/google/nftables v0.3.0
+	github.com/mdlayher/netlink v1.7.3-0.20250113171957-fbb4dce95f42
+	gopkg.in/yaml.v3 v3.0.1 // indirect
+)
 
 require (
 	github.com/git-pkgs/gitignore v1.4.0

@@ -32,6 +32,7 @@ func (a *Agent) newNetwork() (*network.Hook, error) {
 	if err != nil {
 		return nil, err
 	}
+	h.UseEgressPolicy(a.resources)
 	h.ConfigureStandby(a.standbyConfig())
 	if err := h.EnableTenantNetworks(a.chassis, names); err != nil {
 		a.log.Warn("cannot load the saved DNS zones; reading them from the store", "error", err)

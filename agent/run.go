@@ -37,6 +37,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	a.runPeers(runCtx, &wg)
 	wg.Go(func() { _ = a.runner.Run(runCtx) })
 	wg.Go(func() { a.watchNetwork(runCtx) })
+	wg.Go(func() { a.network.RunConfinement(runCtx, a.catalog, a.log) })
 	wg.Go(func() { a.chassis.Run(runCtx) })
 	wg.Go(func() { a.announcer.Controller(a.resources).Run(runCtx) })
 	wg.Go(func() { a.runTenantNetworks(runCtx) })

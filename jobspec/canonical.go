@@ -1,6 +1,8 @@
 package jobspec
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -80,7 +82,7 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 // is stored, compared and scheduled. Canonicalize is idempotent, and its result is valid.
 func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	written := job
-	job = proto.CloneOf(job)
+	job = proto.CloneOf(withNetworks(job))
 	for _, g := range job.GetGroups() {
 		for _, t := range g.GetTasks() {
 			if defaults := driverRules[t.GetDriver()].defaults; defaults != nil {
@@ -98,9 +100,6 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 		} else {
 			fillReschedule(job.GetType(), g.GetReschedule())
 			g.Reschedule.MaxDelay = maxDuration(g.Reschedule.MaxDelay, g.Reschedule.Delay)
-		}
-		if g.Network == nil && (g.Mesh != nil || g.UserNamespace) {
-			g.Network = &berthv1.Network{}
 		}
 		if g.Network != nil {
 			g.Network.Mode = g.NetworkMode()
@@ -125,6 +124,25 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 				r.MaxDelay = maxDuration(r.MaxDelay, r.Delay)
 			}
 			normalizeConfig(t)
+		}
+	}
+	return job
+}
+
+// withNetworks returns the job with a network block in each group that gets its own network by default. The block
+// is stored, because a stored group without one is in the host's network.
+func withNetworks(job *berthv1.Job) *berthv1.Job {
+	lacks := func(g *berthv1.Group) bool {
+		containers := g.HasContainers() && !slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasNetworkStack)
+		return g != nil && g.Network == nil && (containers || g.Mesh != nil || g.UserNamespace)
+	}
+	if !slices.ContainsFunc(job.GetGroups(), lacks) {
+		return job
+	}
+	job = proto.CloneOf(job)
+	for _, g := range job.GetGroups() {
+		if lacks(g) {
+			g.Network = &berthv1.Network{}
 		}
 	}
 	return job

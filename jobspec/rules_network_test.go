@@ -14,7 +14,8 @@ func TestNetworkRules(t *testing.T) {
 	vm, bridgedVM := task("qemu", `kernel = "/k"`), task("qemu", `kernel = "/k"; nic "eth0" { mode = "bridge" }`)
 	const port, bridge = `port "http" { to = 8080 };`, `mode = "bridge";`
 	for _, c := range []struct{ network, rest, want string }{
-		{"", container, "host []"},
+		{"", container, "bridge []"},
+		{"", process, "host []"},
 		{port, container + process, "bridge []"},
 		{port + `mode = "host"`, container, `host [group "g": port "http": to = 8080 has no effect`},
 		{port, process, `host [group "g": port "http": to = 8080 has no effect`},

@@ -66,7 +66,7 @@ func (c *checker) groupTraining(job *berthv1.Job, g *berthv1.Group, path string)
 	case !job.IsGang(g):
 		c.add(path+".gang_preset", "set gang = true in the group or the job", "gang_preset needs a gang")
 	case g.NetworkMode() == berthv1.NetworkNone:
-		c.add(path+".gang_preset", `use mode = "host"`, `the members of a gang cannot reach each other in network mode "none"`)
+		c.add(path+".gang_preset", "remove mode", `the members of a gang cannot reach each other in network mode "none"`)
 	}
 	switch {
 	case g.GetMaxParallel() == 0:
@@ -128,8 +128,8 @@ func (c *checker) exitCodes(p *berthv1.ReschedulePolicy, path string) {
 }
 
 func trainingWarnings(job *berthv1.Job, g *berthv1.Group, where string, warn func(string, ...any)) {
-	if mode := g.NetworkMode(); g.GetGangPreset() != "" && mode != berthv1.NetworkHost && mode != berthv1.NetworkTenant {
-		warn(`%s: %s connects members on arbitrary ports, which network mode %q does not publish; use mode = "host"`, where, g.GetGangPreset(), mode)
+	if mode := g.NetworkMode(); g.GetGangPreset() != "" && mode != berthv1.NetworkHost && mode != berthv1.NetworkTenant && !job.TunnelsGang(g) {
+		warn(`%s: %s connects members on arbitrary ports, which network mode %q does not publish; put the whole gang in mode "bridge" or on a tenant network`, where, g.GetGangPreset(), mode)
 	}
 	declared := slices.ContainsFunc(g.GetNetwork().GetPorts(), func(p *berthv1.Port) bool { return p.GetName() == berthv1.RendezvousPort })
 	if g.GetGangPreset() != "" && !slices.Contains([]string{"", "berth"}, job.GetScheduler()) && !declared {

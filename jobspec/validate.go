@@ -30,7 +30,7 @@ func Validate(job *berthv1.Job) []*problem.Error {
 		where = fmt.Sprintf("job %q", job.GetName())
 	}
 	c.message(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect(), "", where)
-	c.job(job)
+	c.job(withNetworks(job))
 	size := jobSize(job)
 	if len(c.problems) == 0 && size > MaxJob/64 { // a smaller job stays within the limit even with defaults
 		size = jobSize(Canonicalize(job))

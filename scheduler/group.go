@@ -145,9 +145,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 		g.checks.stoppable, g.checks.bestEffort = stoppableDrivers(group), false
 	}
 	g.checks.vm, g.checks.vmThreads = newVMChecks(job, group), overcommittedThreads(group, g.options.VMCPURatio)
-	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
-		g.checks.network = mode
-	}
+	g.checks.network = group.RequiredNetwork()
 	for _, p := range group.GetNetwork().GetPorts() {
 		if address := p.Range().SingleAddress(); address != "" && !slices.Contains(g.checks.hostAddresses, address) {
 			g.checks.hostAddresses = append(g.checks.hostAddresses, address)

@@ -137,7 +137,7 @@ func projectStatus(a *cli.App) *cobra.Command {
 			if err != nil && !problem.Is(err, problem.NotFound) {
 				return err
 			}
-			network, backup := "none; workloads use the nodes' network", "none"
+			network, backup := "none; workloads use the nodes' bridges", "none"
 			if d := kind.Spec(r); d.GetNetwork() != "" {
 				network = d.GetNetwork() + ", with the security groups: " + cmp.Or(strings.Join(d.GetSecurityGroups(), ", "), "none")
 			}

@@ -155,7 +155,7 @@ func (h *fdPasser) passTap(ctx context.Context, netdev map[string]any) error {
 	if err == nil && netdev["vhost"] == true {
 		err = h.passQueues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
 	}
-	for _, option := range []string{"ifname", "script", "downscript", "queues"} {
+	for _, option := range []string{"ifname", "script", "downscript", "queues", "vnet_hdr"} {
 		delete(netdev, option) // these apply only if QEMU opens the tap itself
 	}
 	return err

@@ -14,8 +14,8 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/drivertest"
-	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -38,7 +38,7 @@ func TestBridge(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, l := range all {
-			if strings.HasPrefix(l.Attrs().Name, qemu.TapPrefix(task.ID)) && l.Attrs().MasterIndex == bridge.Attrs().Index {
+			if strings.HasPrefix(l.Attrs().Name, nodenet.TapPrefix(task.ID)) && l.Attrs().MasterIndex == bridge.Attrs().Index {
 				n++
 			}
 		}
@@ -68,7 +68,7 @@ func TestBridge(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, l := range all {
-		if strings.HasPrefix(l.Attrs().Name, qemu.TapPrefix(task.ID)) {
+		if strings.HasPrefix(l.Attrs().Name, nodenet.TapPrefix(task.ID)) {
 			t.Errorf("%s is left", l.Attrs().Name)
 		}
 	}

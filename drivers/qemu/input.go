@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -73,16 +73,9 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 	return in, err
 }
 
-// nicsOf returns the VM's interfaces. The default is one interface in mode "user".
+// nicsOf returns the VM's interfaces.
 func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machine.Device) ([]machine.Nic, error) {
-	nics := c.GetNics()
-	if len(nics) == 0 {
-		defaultNIC := &berthv1.QemuNic{Name: "default", Mode: "user", Model: "virtio"}
-		if err := config.Decode(nil, defaultNIC); err != nil && !problem.Is(err, problem.Invalid) {
-			return nil, err
-		}
-		nics = []*berthv1.QemuNic{defaultNIC}
-	}
+	nics := network.NICs(c)
 	var functions []string
 	for _, dev := range devices {
 		if dev.Kind == "vf" {
@@ -92,9 +85,12 @@ func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machi
 	all := make([]machine.Nic, 0, len(nics))
 	for i, n := range nics {
 		nic := machine.Nic{Config: n, MAC: cmp.Or(n.GetMac(), machine.MAC(uuid, n.GetName()))}
+		if network.HasRouter(t, n) {
+			nic.Tap = nodenet.TapName(t.ID, n.GetName())
+		}
 		switch n.GetMode() {
 		case "bridge":
-			nic.Tap, nic.Vhost = network.TapName(t.ID, n.GetName()), exists("/dev/vhost-net")
+			nic.Tap, nic.Vhost = nodenet.TapName(t.ID, n.GetName()), exists("/dev/vhost-net")
 		case machine.ModeTenant:
 			tap := tapOf(t, n.GetNetwork())
 			if tap == nil {

@@ -285,6 +285,3 @@ func decode(t *drivers.Task) (*berthv1.QemuConfig, error) {
 	addTenantNICs(c, t.Network.Taps)
 	return c, nil
 }
-
-// TapPrefix returns the common name prefix of a task's taps.
-func TapPrefix(taskID string) string { return network.TapPrefix(taskID) }

@@ -14,6 +14,7 @@ storage_pool "array" {
 job "array-csi" {
   type = "system"
   group "plugin" {
+    network { mode = "host" } # the kernel's connections to the array must outlive the plugin
     task "plugin" {
       driver = "container"
       env    = { CSI_ENDPOINT = "unix:///run/berth/csi/default/array-csi/csi.sock" }

@@ -177,6 +177,7 @@ job "example" {
     disk = "300MiB" # for the group's directory and its containers' writable layers
 
     # enforce_disk   = true # even if the node has free space
+    # enforce_egress = true # as for a tenant
     # user_namespace = true # root in the group's containers is not root on the node
 
     whole_node = false # nothing else runs on its nodes

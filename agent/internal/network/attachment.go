@@ -39,6 +39,8 @@ type attachment struct {
 	Resolver netip.Addr `json:"resolver"`
 	// Bridge is set in bridge mode.
 	Bridge *bridge `json:"bridge,omitempty"`
+	// NAT is set if the namespace is a VM's router.
+	NAT bool `json:"nat,omitempty"`
 	// Tenant is set in tenant mode.
 	Tenant *tenantRecord `json:"tenant,omitempty"`
 	// CNI and Capabilities are the inputs of ADD, which DEL needs again.
@@ -120,10 +122,13 @@ func (a *attachment) attach(ctx context.Context) error {
 			return fmt.Errorf("configuring the network namespace: %w", err)
 		}
 	}
-	if a.Bridge != nil {
-		return a.Bridge.join(a.id, func() error { return a.cniAdd(ctx) })
+	if a.Bridge == nil {
+		return a.cniAdd(ctx)
 	}
-	return a.cniAdd(ctx)
+	if err := a.Bridge.join(a.id, func() error { return a.cniAdd(ctx) }); err != nil || !a.NAT {
+		return err
+	}
+	return a.namespace().Do(func() error { return initRouter(a.Network.Addresses[0].Addr()) })
 }
 
 func (a *attachment) createNamespace() error {
@@ -175,7 +180,7 @@ func (a *attachment) result() hook.Result {
 	if a.Tenant != nil {
 		a.Tenant.addEnv(r.Env)
 	}
-	if !a.isVM() {
+	if !a.isVM() && !a.NAT {
 		for _, file := range []string{"hostname", "hosts", "resolv.conf"} {
 			r.Mounts = append(r.Mounts, drivers.Mount{Source: a.path(file), Destination: "/etc/" + file, ReadOnly: true})
 		}

@@ -23,6 +23,8 @@ import (
 const (
 	capPorts     = "portMappings"
 	capBandwidth = "bandwidth"
+	// bridgeInterface is the interface that the plugins create in an allocation's namespace.
+	bridgeInterface = "eth0"
 	// cniTimeout limits the run time of a plugin chain. Cancellation does not interrupt a chain,
 	// because a killed plugin may leave state that DEL cannot find.
 	cniTimeout = time.Minute
@@ -105,7 +107,7 @@ func (h *Hook) findPlugins(names ...string) error {
 }
 
 func (a *attachment) runtimeConf() *libcni.RuntimeConf {
-	rt := &libcni.RuntimeConf{ContainerID: a.id, IfName: "eth0", CapabilityArgs: a.Capabilities}
+	rt := &libcni.RuntimeConf{ContainerID: a.id, IfName: bridgeInterface, CapabilityArgs: a.Capabilities}
 	if a.isVM() {
 		rt.NetNS = string(netns.Of(a.id)) // must be set, but the plugins of a VM do not enter it
 	} else if a.namespace().Exists() {

@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -56,10 +57,7 @@ func (c *Config) complete() (bridge, error) {
 func (h *Hook) Attributes() map[string]string {
 	modes := map[string]error{
 		berthv1.NetworkNone:   nil,
-		berthv1.NetworkBridge: h.findPlugins("bridge", "host-local"),
-	}
-	if modes[berthv1.NetworkBridge] == nil {
-		modes[berthv1.NetworkBridge] = h.probeFirewall()
+		berthv1.NetworkBridge: h.bridgeProblem(),
 	}
 	lists, _ := loadNetworks(h.cfg.CNIConfigDir) // Setup reports unreadable files
 	for name, list := range lists {
@@ -69,13 +67,26 @@ func (h *Hook) Attributes() map[string]string {
 	for mode, err := range modes {
 		status := berthv1.NetworkReady
 		if os.Geteuid() != 0 {
-			status = "the agent does not run as root"
+			status = errNotRoot.Error()
 		} else if err != nil {
 			status = err.Error()
 		}
 		attributes[berthv1.NetworkAttribute(mode)] = status
 	}
 	return attributes
+}
+
+var errNotRoot = errors.New("the agent does not run as root")
+
+// bridgeProblem returns why allocations cannot use the bridge, or nil.
+func (h *Hook) bridgeProblem() error {
+	if os.Geteuid() != 0 {
+		return errNotRoot
+	}
+	if err := h.findPlugins("bridge", "host-local"); err != nil {
+		return err
+	}
+	return h.probeFirewall()
 }
 
 // probeFirewall returns why the bridge's rules cannot work. After one success, it only looks for iptables.

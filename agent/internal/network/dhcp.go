@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/netip"
 	"sync"
 	"syscall"
 
@@ -15,13 +16,20 @@ import (
 
 const dhcpPort = 67
 
-// serveDHCP answers the clients on b that have a lease, until stop is called.
-func serveDHCP(b *bridge, leaseOf func(net.HardwareAddr) *lease) (stop func(), err error) {
+// segment is a network with a DHCP server.
+type segment struct {
+	device  string
+	gateway netip.Addr
+	mtu     int
+}
+
+// serveDHCP answers the clients on a segment that have a lease, until stop is called.
+func serveDHCP(s segment, leaseOf func(net.HardwareAddr) *lease) (stop func(), err error) {
 	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		var optErr error
 		err := c.Control(func(fd uintptr) {
 			// Without SO_NO_CHECK, dhclient drops replies whose checksum virtio has offloaded.
-			optErr = errors.Join(unix.BindToDevice(int(fd), b.Name), unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_NO_CHECK, 1),
+			optErr = errors.Join(unix.BindToDevice(int(fd), s.device), unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_NO_CHECK, 1),
 				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1)) // see bindSocket
 		})
 		return errors.Join(err, optErr)
@@ -42,7 +50,7 @@ func serveDHCP(b *bridge, leaseOf func(net.HardwareAddr) *lease) (stop func(), e
 			if err != nil {
 				continue
 			}
-			if reply := dhcpReply(request, leaseOf(request.ClientHWAddr), b); reply != nil {
+			if reply := dhcpReply(request, leaseOf(request.ClientHWAddr), s); reply != nil {
 				_, _ = conn.WriteTo(reply.ToBytes(), &net.UDPAddr{IP: net.IPv4bcast, Port: dhcpv4.ClientPort})
 			}
 		}
@@ -52,8 +60,8 @@ func serveDHCP(b *bridge, leaseOf func(net.HardwareAddr) *lease) (stop func(), e
 
 // dhcpReply returns the reply to a request, or nil for none. Leases never expire, so a guest keeps
 // its address while the agent is down.
-func dhcpReply(request *dhcpv4.DHCPv4, l *lease, b *bridge) *dhcpv4.DHCPv4 {
-	gateway := net.IP(b.gateway().AsSlice())
+func dhcpReply(request *dhcpv4.DHCPv4, l *lease, on segment) *dhcpv4.DHCPv4 {
+	gateway := net.IP(on.gateway.AsSlice())
 	reply, err := dhcpv4.NewReplyFromRequest(request, dhcpv4.WithOption(dhcpv4.OptServerIdentifier(gateway)))
 	if l == nil || err != nil {
 		return nil
@@ -73,7 +81,7 @@ func dhcpReply(request *dhcpv4.DHCPv4, l *lease, b *bridge) *dhcpv4.DHCPv4 {
 	reply.YourIPAddr = address
 	reply.UpdateOption(dhcpv4.OptSubnetMask(net.CIDRMask(l.address.Bits(), 32)))
 	reply.UpdateOption(dhcpv4.OptRouter(gateway))
-	reply.UpdateOption(dhcpv4.Option{Code: dhcpv4.OptionInterfaceMTU, Value: dhcpv4.Uint16(b.mtu())})
+	reply.UpdateOption(dhcpv4.Option{Code: dhcpv4.OptionInterfaceMTU, Value: dhcpv4.Uint16(on.mtu)})
 	dhcpv4.WithLeaseTime(math.MaxUint32)(reply)
 	dhcpv4.WithDomainSearchList(l.conf.searches...)(reply)
 	var servers []net.IP

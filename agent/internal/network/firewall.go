@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // bridgeUser is the record of an allocation on the bridge. The bridge's firewall rules follow from
@@ -18,6 +19,9 @@ type bridgeUser struct {
 	VM        bool         `json:"vm,omitempty"`
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	Mappings  []mapping    `json:"mappings,omitempty"`
+	// Private are the allocation's own ports that the job maps only on a loopback address.
+	Private []berthv1.PortRange `json:"private,omitempty"`
+	identity
 }
 
 func (b *bridge) saveUser(id string, u bridgeUser) error {
@@ -150,6 +154,10 @@ func (b *bridge) syncRules() (changed int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	// The isolation comes first, so that no packet is forwarded without it.
+	if changed, err = b.isolate(users); err != nil {
+		return changed, err
+	}
 	for _, subnet := range b.Subnets {
 		c, err := firewallOf(subnet.Addr()).sync(b.Name, b.rules(subnet, users))
 		if err != nil {
@@ -188,7 +196,8 @@ func (b *bridge) deleteRules() error {
 			deleteStaleFlows(subnet, nil)
 		}
 	}
-	return nil
+	_, err := b.isolate(nil)
+	return err
 }
 
 // redirectDNS redirects traffic for to.Addr() from port 53 to to.Port(), in the current network

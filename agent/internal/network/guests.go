@@ -56,7 +56,7 @@ func (g *guestServer) add(allocID string, l *lease, b *bridge, names *dns.Server
 	if g.stops != nil {
 		return nil
 	}
-	stop, err := serveDHCP(b, g.leaseOf)
+	stop, err := serveDHCP(segment{b.Name, b.gateway(), b.mtu()}, g.leaseOf)
 	if err == nil && names != nil {
 		g.stops = append(g.stops, stop)
 		stop, err = l.endpoint.listen(names, g.endpointAt)

@@ -1,6 +1,6 @@
 // Package network is the hook that gives an allocation its network: a namespace connected by CNI
 // plugins (or, for a VM, an address on the node's bridge) or ports on tenant networks, mapped
-// ports, and name resolution.
+// ports, and name resolution. A VM in mode "user" gets such a namespace as its router.
 //
 // Each change to the host is recorded before it is made, so Teardown also works after a crash, a
 // reboot or a configuration change. Packets never pass through the agent; only DNS and DHCP do.
@@ -32,8 +32,11 @@ type Hook struct {
 	appliances sync.Map
 	// published has a *publication for each allocation ID on the bridge or a CNI network.
 	published sync.Map
-	ports     portHolder
-	tenant    tenantNetworks
+	// routers has a function that stops the DHCP server for each allocation ID of a VM behind NAT.
+	routers     sync.Map
+	ports       portHolder
+	tenant      tenantNetworks
+	confinement confinement
 	// firewallWorks is set once a probe has loaded rules.
 	firewallWorks atomic.Bool
 }
@@ -41,7 +44,7 @@ type Hook struct {
 // New returns the hook, or an error for an invalid cfg. It does not touch the host.
 func New(cfg Config, names *dns.Server) (*Hook, error) {
 	b, err := cfg.complete()
-	return &Hook{cfg: cfg, bridge: b, names: names}, err
+	return &Hook{cfg: cfg, bridge: b, names: names, confinement: confinement{wake: make(chan struct{}, 1)}}, err
 }
 
 // Name implements hook.Hook.
@@ -49,7 +52,7 @@ func (*Hook) Name() string { return "network" }
 
 // Setup creates the allocation's network, or finds the one that an earlier call created.
 func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
-	if !applies(t) {
+	if !applies(t) && !h.routesVM(t) {
 		h.keepNodeDNS(t)
 		return hook.Result{}, nil
 	}
@@ -134,12 +137,16 @@ func (h *Hook) serve(t *hook.Task, a *attachment, force bool) error {
 	if a.isVM() {
 		return errors.Join(h.serveGuest(t, a), h.publish(t, a, force))
 	}
+	if a.NAT {
+		return errors.Join(h.serveRouter(t, a), h.serveNames(t, a), h.publish(t, a, force))
+	}
 	return errors.Join(h.serveNames(t, a), h.publish(t, a, force))
 }
 
 // Teardown removes the allocation's network.
 func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 	h.guests.remove(alloc.ID)
+	h.stopRouter(alloc.ID)
 	if r, ok := h.served.LoadAndDelete(alloc.ID); ok {
 		r.(*resolver).stop()
 	}
@@ -164,6 +171,9 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 func (h *Hook) Close() (err error) {
 	h.standby.activate()
 	h.guests.close()
+	for id := range h.routers.Range {
+		h.stopRouter(id.(string))
+	}
 	for id := range h.tenant.allocs.Range {
 		h.tenant.forget(id.(string))
 	}

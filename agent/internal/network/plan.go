@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/internal/network/tenantnet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -19,6 +20,8 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 	a, mode := h.newAttachment(&t.Alloc), t.Group.NetworkMode()
 	a.BootID, a.Resolver, a.mesh = t.Node.GetBootId(), namespaceResolver, meshRules(t)
 	switch {
+	case t.Group.BehindNAT():
+		a.NAT, a.Network.Namespace, a.Resolver, mode = true, string(netns.Of(t.ID)), nodenet.NATResolver, berthv1.NetworkBridge
 	case mode == berthv1.NetworkHost:
 		a.Resolver = hostResolver(t.ID)
 	case len(grantsOf(t)) > 0 && slices.ContainsFunc(t.Group.GetTasks(), (*berthv1.Task).HasNetworkStack):
@@ -52,6 +55,11 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 	}
 	if mode == berthv1.NetworkBridge {
 		a.Bridge = &h.bridge
+		if a.isVM() {
+			if err := h.confinement.checkNameServers(t, a); err != nil {
+				return nil, err
+			}
+		}
 		if i := slices.IndexFunc(t.Resolved.Ports, isIPv6Only); i >= 0 && len(a.Bridge.Subnets) == 1 {
 			return nil, problem.New(problem.Unsupported, "", "port %q has an IPv6 host address, but bridge %s has no IPv6 subnet", t.Resolved.Ports[i].GetName(), a.Bridge.Name).
 				WithRemedy("set agent.network.subnet6")

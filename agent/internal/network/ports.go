@@ -56,6 +56,23 @@ func onNode(mappings []mapping, nodeAddress string) []mapping {
 	return mappings
 }
 
+// privatePorts returns the allocation's own ports that only mappings on loopback addresses lead to.
+func privatePorts(requested []mapping) (private []berthv1.PortRange) {
+	inside := func(m mapping) berthv1.PortRange {
+		return berthv1.PortRange{First: m.To, Last: m.To + (m.Host.Last - m.Host.First), Protocol: m.Host.Protocol}
+	}
+	onLoopback := func(m mapping) bool {
+		address, _ := netip.ParseAddr(m.Host.Address)
+		return address.IsLoopback()
+	}
+	for _, m := range requested {
+		if !slices.ContainsFunc(requested, func(other mapping) bool { return !onLoopback(other) && inside(other) == inside(m) }) {
+			private = append(private, inside(m))
+		}
+	}
+	return private
+}
+
 // portHolder binds mapped ports on the host. NAT would silently divert the traffic of a program
 // that uses the same port. A bound socket detects such a program, and makes later ones fail with
 // "address already in use".

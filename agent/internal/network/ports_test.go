@@ -199,7 +199,7 @@ func TestRulesPrecedeACatchAll(t *testing.T) {
 func TestMappedDNSAndDHCPPorts(t *testing.T) {
 	onHost(t, Config{}, func(h *host) {
 		h.setup(h.task(mode("bridge"), &berthv1.PortGrant{Port: dhcpPort}))
-		stop, err := serveDHCP(&h.hook.bridge, func(net.HardwareAddr) *lease { return nil })
+		stop, err := serveDHCP(segment{h.hook.bridge.Name, h.hook.bridge.gateway(), 1500}, func(net.HardwareAddr) *lease { return nil })
 		h.check(err)
 		stop()
 

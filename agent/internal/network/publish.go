@@ -15,6 +15,7 @@ type publication struct {
 	a  *attachment // nil after Teardown or Close
 	// requested are the mappings of the job, and active those for the node's current address.
 	requested, active []mapping
+	identity          identity
 	// applied is set once the rules for requested are in place and recorded.
 	applied bool
 }
@@ -33,8 +34,14 @@ func (h *Hook) publish(t *hook.Task, a *attachment, force bool) (err error) {
 	if a.Network.PortsMapped {
 		requested = mappingsOf(t)
 	}
-	if p.applied && !force && slices.Equal(requested, p.requested) {
+	if p.applied && !force && slices.Equal(requested, p.requested) && (a.Bridge == nil || p.identity.Confined == t.Group.GetEnforceEgress()) {
 		return nil
+	}
+	if a.Bridge != nil {
+		if p.identity, err = identify(t, a); err != nil {
+			return err
+		}
+		defer h.confinement.notify()
 	}
 	p.a, p.requested = a, requested
 	defer func() { p.applied = err == nil }()
@@ -45,7 +52,7 @@ func (h *Hook) publish(t *hook.Task, a *attachment, force bool) (err error) {
 	if a.Bridge == nil {
 		return a.recordPluginRules()
 	}
-	return p.saveUser()
+	return h.saveUser(p)
 }
 
 // activate sets the active mappings and binds their ports.
@@ -58,10 +65,16 @@ func (h *Hook) activate(id string, p *publication, nodeAddress string) error {
 	return h.ports.hold(id, p.active)
 }
 
-func (p *publication) saveUser() error {
+func (h *Hook) saveUser(p *publication) error {
 	b := p.a.Bridge
+	u := bridgeUser{VM: p.a.isVM(), Addresses: p.a.addresses(), Mappings: p.active, Private: privatePorts(p.requested), identity: p.identity}
 	return b.withLock(func() error {
-		if err := b.saveUser(p.a.id, bridgeUser{VM: p.a.isVM(), Addresses: p.a.addresses(), Mappings: p.active}); err != nil {
+		if u.Confined {
+			if err := h.confinement.save(b); err != nil {
+				return err
+			}
+		}
+		if err := b.saveUser(p.a.id, u); err != nil {
 			return err
 		}
 		_, err := b.syncRules()
@@ -76,6 +89,7 @@ func (h *Hook) unpublish(id string) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.a = nil
+		h.confinement.notify()
 	}
 	h.ports.release(id)
 }
@@ -124,7 +138,7 @@ func (h *Hook) followAddress(p *publication, nodeAddress string) error {
 		p.active = before
 		return errors.Join(fmt.Errorf("allocation %s: %w", p.a.id, err), h.ports.hold(p.a.id, before))
 	}
-	err := p.saveUser()
+	err := h.saveUser(p)
 	p.applied = err == nil
 	return err
 }

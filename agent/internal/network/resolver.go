@@ -144,7 +144,7 @@ func endpointOf(t *hook.Task, a *attachment) endpoint {
 	}
 	if a.isVM() {
 		e.Address, e.Guest = netip.AddrPortFrom(e.Gateway, dnsPort), a.Network.Addresses[0].Addr()
-	} else if slices.ContainsFunc(mappingsOf(t), func(m mapping) bool { return m.To <= dnsPort && dnsPort < int(m.To)+m.Host.Len() }) {
+	} else if !a.NAT && slices.ContainsFunc(mappingsOf(t), func(m mapping) bool { return m.To <= dnsPort && dnsPort < int(m.To)+m.Host.Len() }) {
 		// A listener on port 53 would keep a task from binding the wildcard address.
 		e.Address = netip.AddrPortFrom(a.Resolver, redirectedPort)
 	}

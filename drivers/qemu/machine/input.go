@@ -120,6 +120,7 @@ type Nic struct {
 	MAC string
 	// In modes "bridge" and ModeTenant, either Tap names the tap for QEMU to open, or TapFDs and VhostFDs are
 	// QEMU's descriptors for the tap and /dev/vhost-net, one per queue.
+	// In mode "user", Tap leads to a NAT router, and replaces QEMU's user-mode network.
 	Tap      string
 	TapFDs   []int
 	VhostFDs []int

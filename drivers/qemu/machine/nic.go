@@ -47,6 +47,11 @@ func (b *builder) nics(c *cpus) error {
 			b.part.Tap, b.part.NoOffloads = n.Tap, n.NoOffloads
 			err = b.tap(n, id, i, queues)
 		default:
+			if n.Tap != "" {
+				// Without the header, the device has the features and the state that it has with QEMU's user-mode network.
+				b.netdev(props{{"type", "tap"}, {"id", id}, {"ifname", n.Tap}, {"script", "no"}, {"downscript", "no"}, {"vnet_hdr", false}})
+				break
+			}
 			err = b.userNetdev(id, i, !forwarded)
 			forwarded = true
 		}

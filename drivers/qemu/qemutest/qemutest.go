@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/network/nodenet"
 )
 
 // Need skips the test if this host cannot run VMs.
@@ -125,7 +126,7 @@ func leftovers(t *testing.T, parent string, task *drivers.Task) (found []string)
 		t.Fatal(err)
 	}
 	for _, i := range interfaces {
-		if strings.HasPrefix(i.Attrs().Name, qemu.TapPrefix(task.ID)) {
+		if strings.HasPrefix(i.Attrs().Name, nodenet.TapPrefix(task.ID)) {
 			found = append(found, "interface "+i.Attrs().Name)
 		}
 	}

@@ -106,6 +106,9 @@ func optional[T any](value *T) string {
 }
 
 func validateLimits(l *berthv1.Limits) error {
+	if err := validateNetworkModes(l); err != nil {
+		return err
+	}
 	for _, text := range l.GetStaticPorts() {
 		if _, _, ok := portRange(text); !ok && text != "none" {
 			return problem.New(problem.Invalid, "static_ports", "invalid port range %.80q", text).WithRemedy(`use a value such as "8080", "1024-65535" or "none"`)

@@ -56,7 +56,7 @@ func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format str
 		if n := reservedPorts(g); l.MaxPorts != nil && n > l.GetMaxPorts() {
 			refuse(group+".network.ports", "allows at most %d ports for an instance, not %d", l.GetMaxPorts(), n)
 		}
-		if l.HostNetwork != nil && !l.GetHostNetwork() && g.NetworkMode() == "host" {
+		if l.HostNetwork != nil && !l.GetHostNetwork() && g.UsesHostNetwork() {
 			refuse(group+".network.mode", `does not allow the network mode "host"`)
 		}
 		for _, p := range g.GetNetwork().GetPorts() {

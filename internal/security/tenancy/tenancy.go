@@ -57,11 +57,17 @@ func ForeignDisk(d *berthv1.RetainedDisk, ns *berthv1.Namespace, deleted *berthv
 	return deleted != nil && d.GetCreateTime().AsTime().Before(deleted.GetDeleteTime().AsTime())
 }
 
+// tunnelLevel is the feature level of the agents that connect the members of a gang on their bridges.
+const tunnelLevel = 5
+
 // GroupRequirement returns the feature level that an agent needs to run a group of a job. Older
 // agents ignore the scope, and would open a deleted namespace's directory on shared storage. They
 // also ignore run_as_submitter, and would run the tasks as another user.
 func GroupRequirement(job *berthv1.Job, g *berthv1.Group) berthv1.Requirement {
 	r := berthv1.RequirementOf(g)
+	if r.Level < tunnelLevel && job.TunnelsGang(g) {
+		return berthv1.Requirement{Level: tunnelLevel, Feature: "a gang on the bridge"}
+	}
 	if r.Level < Level && job.GetRunAsSubmitter() {
 		return berthv1.Requirement{Level: Level, Feature: "run_as_submitter"}
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/internal/packs/pack"
 	"github.com/berthd/berth/internal/packs/packkind"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -45,6 +46,8 @@ type Config struct {
 	OpenImage func(image string) (ocirepo.Repository, string, error)
 	// Limits returns the limits that apply to the caller in a namespace, or nil.
 	Limits func(ctx context.Context, namespace string) *berthv1.Limits
+	// Network returns how the caller's jobs may connect in a namespace.
+	Network func(ctx context.Context, namespace string) securitykind.NetworkRights
 	// Decrypt returns a stored variable with its items.
 	Decrypt func(view *state.View, stored *berthv1.Variable) (*berthv1.Variable, error)
 	// WriteVariable replaces a variable that is at a revision.

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/internal/core/apply"
 	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/internal/packs/pack"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -27,16 +28,20 @@ func (s *session) render(ctx context.Context, p *pack.Pack, in pack.Input) (*pac
 	if err != nil {
 		return nil, err
 	}
+	rights := s.cfg.Network(ctx, s.namespace)
 	switch declared := r.Manifest().GetNetwork(); {
 	case declared == nil && isTenant(s.record.GetNetwork()):
 		view := s.cfg.Store.View()
 		stayOnNetwork(r, s.membership(s.record.GetNetwork()), networkkind.SecurityGroup.Spec(view.Resource(networkkind.SecurityGroup.Ref(s.namespace, s.ownGroup()))))
 	case declared == nil:
-		leaveHostNetwork(r, s.cfg.Limits(ctx, s.namespace), workloadkind.DefaultsOf(s.cfg.Store.View().Resource, s.namespace))
+		leaveHostNetwork(r, rights, workloadkind.DefaultsOf(s.cfg.Store.View().Resource, s.namespace))
 	default:
 		if network := cmp.Or(declared.GetName(), in.Network); isTenant(network) {
 			joinNetwork(r, s.membership(network))
 		}
+	}
+	if rights.Tenant && !rights.GrantsHost() && rights.DefaultNetwork == "" {
+		useBridge(r)
 	}
 	return r, nil
 }
@@ -206,10 +211,10 @@ func attach(g *berthv1.Group, to *berthv1.WorkloadDefaults) {
 }
 
 // leaveHostNetwork moves the groups of a pack without a network block from the mode "host" to the default
-// network, if the limits refuse that mode. It leaves a pack alone whose VMs or workload identities depend on the
-// nodes' network. limits and defaults may be nil.
-func leaveHostNetwork(r *pack.Rendered, limits *berthv1.Limits, defaults *berthv1.WorkloadDefaults) {
-	if defaults.GetNetwork() == "" || limits == nil || limits.HostNetwork == nil || limits.GetHostNetwork() {
+// network, if the caller may not use that mode. It leaves a pack alone whose VMs or workload identities depend on the
+// nodes' network. defaults may be nil.
+func leaveHostNetwork(r *pack.Rendered, rights securitykind.NetworkRights, defaults *berthv1.WorkloadDefaults) {
+	if defaults.GetNetwork() == "" || rights.GrantsHost() {
 		return
 	}
 	needsNodes := func(g *berthv1.Group) bool {
@@ -221,6 +226,19 @@ func leaveHostNetwork(r *pack.Rendered, limits *berthv1.Limits, defaults *berthv
 	for _, g := range groupsOf(r) {
 		if g.GetNetwork().GetMode() == berthv1.NetworkHost {
 			attach(g, defaults)
+		}
+	}
+}
+
+// useBridge moves the groups in the host's network to the node's bridge. Their ports keep their numbers, so the members
+// and their clients still use the nodes' addresses.
+func useBridge(r *pack.Rendered) {
+	for _, g := range groupsOf(r) {
+		if n := g.GetNetwork(); n.GetMode() == berthv1.NetworkHost && !slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasNetworkStack) {
+			n.Mode = berthv1.NetworkBridge
+			for _, p := range n.GetPorts() {
+				p.To = 0
+			}
 		}
 	}
 }

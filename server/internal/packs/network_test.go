@@ -43,7 +43,7 @@ func TestCatalogueInProjects(t *testing.T) {
 		if n := r.Manifest().GetNetwork(); n != nil && n.GetName() != berthv1.NetworkHost {
 			joinNetwork(r, membership{network: defaults.GetNetwork(), group: r.Name})
 		} else {
-			leaveHostNetwork(r, limits, defaults)
+			leaveHostNetwork(r, securitykind.NetworkRights{Limits: limits}, defaults)
 		}
 		refused := false
 		for _, doc := range r.Documents {
@@ -113,7 +113,7 @@ func TestFormerNetwork(t *testing.T) {
 	check("with a network block", "")
 	r.Manifest().Network = nil
 	check("on the nodes' network", berthv1.NetworkHost)
-	leaveHostNetwork(r, &berthv1.Limits{HostNetwork: new(false)}, &berthv1.WorkloadDefaults{Network: "shop"})
+	leaveHostNetwork(r, securitykind.NetworkRights{Tenant: true}, &berthv1.WorkloadDefaults{Network: "shop"})
 	check("moved by the limits", "shop")
 	r.Job("db").GetGroups()[0].Network = nil
 	check("without a mode", "")

@@ -33,6 +33,9 @@ func Feature(h *feature.Host, c Config) feature.Feature {
 	c.Limits = func(ctx context.Context, namespace string) *berthv1.Limits {
 		return rpc.LimitsOf(ctx, h.Store.View(), namespace)
 	}
+	c.Network = func(ctx context.Context, namespace string) securitykind.NetworkRights {
+		return rpc.NetworkRightsOf(ctx, h.Store.View(), namespace)
+	}
 	c.Decrypt = h.Keyring.Decrypt
 	c.WriteVariable = func(ctx context.Context, v *berthv1.Variable, revision uint64) error {
 		v.ModifyTime = timestamppb.Now()

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/agent/internal/workload/interactive"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -136,13 +137,19 @@ func (s *Server) dial(ctx context.Context, d drivers.Driver, task *drivers.Task,
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	identity = task.AllocID
-	if vm, ok := d.(drivers.GuestAccess); ok {
+	vm, isVM := d.(drivers.GuestAccess)
+	if isVM {
 		if identity, err = vm.GuestIdentity(ctx, task); err != nil {
 			return nil, "", err
 		}
 	}
 	guests, _ := s.networks.(GuestDialer)
 	switch dialer, ok := d.(drivers.Dialer); {
+	case task.Network.Namespace != "" && isVM:
+		conn, err = netns.Namespace(task.Network.Namespace).Dial(ctx, "tcp", netip.AddrPortFrom(nodenet.NATGuest.Addr(), port).String())
+		if err != nil {
+			err = problem.New(problem.Unavailable, "port", "the VM does not accept connections on port %d", port)
+		}
 	case task.Network.Namespace != "":
 		conn, err = dialInside(ctx, task.Network, port)
 	case len(task.Network.Taps) > 0 && guests != nil:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/core/hook/dirs"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/agent/internal/security/identity"
 	"github.com/berthd/berth/agent/internal/security/svid"
 	"github.com/berthd/berth/agent/internal/workload/account"
@@ -24,13 +25,14 @@ import (
 
 // orderedHooks returns all hooks in setup order.
 func (m *Manager) orderedHooks() []hook.Hook {
+	gangs := ranks.Hook{Catalog: m.cfg.Catalog, Log: m.log, InNamespace: func(path string, f func() error) error { return netns.Namespace(path).Do(f) }}
 	return slices.Concat(
 		[]hook.Hook{dirs.Hook{}, m.disks},
 		m.cfg.Hooks,
 		[]hook.Hook{interactive.Hook{}},
 		[]hook.Hook{&identity.Hook{Catalog: m.cfg.Catalog}, &svid.Hook{Catalog: m.cfg.Catalog}},
-		[]hook.Hook{ranks.Hook{Catalog: m.cfg.Catalog}, checkpoint.Hook{}, payload.Hook{}, artifacts.Hook{Egress: m.cfg.Egress}, &templates.Hook{Catalog: m.cfg.Catalog}},
-		[]hook.Hook{slurm.Hook{Ranks: ranks.Hook{Catalog: m.cfg.Catalog}, API: m.cfg.Slurm}, account.Hook{
+		[]hook.Hook{gangs, checkpoint.Hook{}, payload.Hook{}, artifacts.Hook{Egress: m.cfg.Egress}, &templates.Hook{Catalog: m.cfg.Catalog}},
+		[]hook.Hook{slurm.Hook{Ranks: gangs, API: m.cfg.Slurm}, account.Hook{
 			Program: account.Program(m.cfg.Shim, filepath.Join(m.cfg.Layout.Data, "berth-shim")), PoolShares: m.cfg.PoolShares,
 		}},
 	)

@@ -1,12 +1,14 @@
 // Package ranks is the hook that tells the tasks of a gang member its rank and where the other
-// members are, in environment variables and a hostfile. It gets the gang's roster from the servers
+// members are, in environment variables and a hostfile, and connects members on bridges. It gets the gang's roster from the servers
 // before the first task starts, and stores it, so that a restart does not depend on them. The
 // runner calls it.
 package ranks
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,6 +20,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/discovery"
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/core/taskfile"
+	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -31,6 +34,9 @@ const (
 type Hook struct {
 	hook.SetupOnly
 	Catalog *discovery.Catalog
+	Log     *slog.Logger
+	// InNamespace runs a function in the network namespace at a path.
+	InNamespace func(path string, f func() error) error
 }
 
 // Name implements hook.Hook.
@@ -70,7 +76,18 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 			env[name] = value
 		}
 	}
-	return hook.Result{Env: env}, err
+	if err != nil || !tunneled(roster) {
+		return hook.Result{Env: env}, err
+	}
+	h.followMembers(t)
+	hosts, err := nameMembers(t, roster)
+	return hook.Result{Env: env, DefaultEnv: tunnelEnv, Mounts: []drivers.Mount{hosts}}, errors.Join(err, h.tunnelOf(t).connect(roster))
+}
+
+// Recover resumes following the gang's members.
+func (h Hook) Recover(_ context.Context, t *hook.Task) error {
+	h.followMembers(t)
+	return nil
 }
 
 // Roster returns the stored roster, or else waits for the servers to send it. The members of a

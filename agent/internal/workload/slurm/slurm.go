@@ -52,7 +52,7 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	if job.GetOptions().GetNoRequeue() && slurm.Restarts(t.Assigned) > 0 {
 		return hook.Result{}, problem.New(problem.Invalid, "", "the job was interrupted, and has --no-requeue")
 	}
-	roster := &berthv1.GangRoster{Size: 1, Members: []*berthv1.GangMember{{NodeName: t.Node.GetName(), Address: t.Node.GetAddress()}}}
+	roster := &berthv1.GangRoster{Size: 1, Members: []*berthv1.GangMember{{NodeName: t.Node.GetName(), Address: ownAddress(t)}}}
 	if t.Job.GetGang() {
 		var err error
 		if roster, err = h.Ranks.Roster(ctx, t); err != nil {

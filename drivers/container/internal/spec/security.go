@@ -62,6 +62,9 @@ func (b *Builder) setCapabilities() error {
 		return err
 	}
 	defaults := b.Spec.Process.Capabilities.Bounding
+	if b.task.Network.Namespace == "" { // raw sockets would read and forge the node's traffic
+		defaults = without(defaults, []string{"CAP_NET_RAW"})
+	}
 	if denied := without(without(add, defaults), allowed); len(denied) > 0 && !b.policy.Privileged {
 		return invalid("cap_add", "this node does not allow capability %s", denied[0]).
 			WithRemedy("add it to agent.container.allow_capabilities")

@@ -27,7 +27,12 @@ func (t *Tap) limitRate(link netlink.Link) error {
 			return err
 		}
 	}
-	index := link.Attrs().Index
+	return redirect(link, ifb)
+}
+
+// redirect sends every frame that one interface receives out of another.
+func redirect(from, to netlink.Link) error {
+	index := from.Attrs().Index
 	if err := netlink.QdiscAdd(&netlink.Ingress{
 		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_INGRESS},
 	}); err != nil {
@@ -36,7 +41,7 @@ func (t *Tap) limitRate(link netlink.Link) error {
 	return netlink.FilterAdd(&netlink.U32{
 		FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: netlink.MakeHandle(0xffff, 0), Priority: 1, Protocol: unix.ETH_P_ALL},
 		Sel:         &netlink.TcU32Sel{Flags: netlink.TC_U32_TERMINAL, Nkeys: 1, Keys: []netlink.TcU32Key{{}}},
-		Actions:     []netlink.Action{netlink.NewMirredAction(ifb.Attrs().Index)},
+		Actions:     []netlink.Action{netlink.NewMirredAction(to.Attrs().Index)},
 	})
 }
 

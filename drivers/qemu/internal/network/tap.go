@@ -5,8 +5,6 @@ package network
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/base32"
 	"errors"
 	"fmt"
 	"net"
@@ -17,40 +15,33 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Tap is the host side of a VM's interface on a bridge.
+// Tap is the host side of a VM's interface on a bridge or behind NAT.
 type Tap struct {
 	NIC          string // the interface's name in the config
 	name, bridge string
 	taskID       string // the tap's alias, by which the agent's DHCP server identifies the VM
 	field        string // the config field that errors refer to
+	router       string // the network namespace of the NAT router, which replaces bridge
 	multiQueue   bool
 	rateMbit     uint32
 }
 
-// TapName returns a stable name for a task's interface. The name has 14 characters, so that
-// ifbName can add a suffix within the kernel's limit of 15.
-func TapName(taskID, nic string) string { return TapPrefix(taskID) + shortSum(nic, 4) }
-
-// TapPrefix returns the common name prefix of a task's taps.
-func TapPrefix(taskID string) string { return "bt" + shortSum(taskID, 8) }
-
-// shortSum returns a hash of n characters, 5 bits each.
-func shortSum(text string, n int) string {
-	sum := sha256.Sum256([]byte(text))
-	return base32.HexEncoding.EncodeToString(sum[:])[:n]
-}
-
-// Taps returns the taps of a VM's bridged interfaces.
+// Taps returns the taps of a VM's interfaces that are bridged, or have a NAT router.
 func Taps(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []Tap {
 	var taps []Tap
-	for i, n := range c.GetNics() {
-		if n.GetMode() == "bridge" {
+	for i, n := range NICs(c) {
+		if HasRouter(t, n) {
 			taps = append(taps, Tap{
-				NIC: n.GetName(), name: TapName(t.ID, n.GetName()), bridge: cmp.Or(n.GetBridge(), t.Network.Bridge), field: fmt.Sprintf("config.nic[%d].bridge", i),
+				NIC: n.GetName(), name: nodenet.TapName(t.ID, n.GetName()), router: t.Network.Namespace, field: fmt.Sprintf("config.nic[%d].mode", i), taskID: t.ID,
+			})
+		} else if n.GetMode() == "bridge" {
+			taps = append(taps, Tap{
+				NIC: n.GetName(), name: nodenet.TapName(t.ID, n.GetName()), bridge: cmp.Or(n.GetBridge(), t.Network.Bridge), field: fmt.Sprintf("config.nic[%d].bridge", i),
 				multiQueue: m.Queues(n.GetName()) > 1, rateMbit: n.GetRateMbit(), taskID: t.ID,
 			})
 		}
@@ -60,24 +51,16 @@ func Taps(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []Tap {
 
 // Create creates the tap and attaches it to its bridge. QEMU opens it by name.
 func (t *Tap) Create() error {
+	if t.router != "" {
+		return t.createRouted()
+	}
 	bridge, err := t.findBridge()
 	if err != nil {
 		return err
 	}
-	link := &netlink.Tuntap{
-		LinkAttrs: netlink.LinkAttrs{Name: t.name}, Mode: netlink.TUNTAP_MODE_TAP,
-		Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR,
-	}
-	if t.multiQueue {
-		link.Flags |= netlink.TUNTAP_MULTI_QUEUE
-	} else {
-		link.Flags |= netlink.TUNTAP_ONE_QUEUE
-	}
-	if err := netlink.LinkAdd(link); err != nil {
-		return problem.New(problem.Unavailable, t.field, "creating interface %s: %w", t.name, err)
-	}
-	for _, f := range link.Fds {
-		_ = f.Close() // the tap is persistent, and QEMU reopens it
+	link, err := t.add()
+	if err != nil {
+		return err
 	}
 	if err := errors.Join(netlink.LinkSetAlias(link, t.taskID), attachTap(link, bridge), netlink.LinkSetUp(link)); err != nil {
 		return problem.New(problem.Unavailable, t.field, "attaching interface %s to bridge %s: %w", t.name, t.bridge, err)
@@ -88,6 +71,26 @@ func (t *Tap) Create() error {
 	return nil
 }
 
+// add creates the tap without connecting it.
+func (t *Tap) add() (netlink.Link, error) {
+	link := &netlink.Tuntap{
+		LinkAttrs: netlink.LinkAttrs{Name: t.name}, Mode: netlink.TUNTAP_MODE_TAP,
+		Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR,
+	}
+	if t.multiQueue {
+		link.Flags |= netlink.TUNTAP_MULTI_QUEUE
+	} else {
+		link.Flags |= netlink.TUNTAP_ONE_QUEUE
+	}
+	if err := netlink.LinkAdd(link); err != nil {
+		return nil, problem.New(problem.Unavailable, t.field, "creating interface %s: %w", t.name, err)
+	}
+	for _, f := range link.Fds {
+		_ = f.Close() // the tap is persistent, and QEMU reopens it
+	}
+	return link, nil
+}
+
 // Same reports whether o is the same interface, with the same bridge and rate limit.
 func (t *Tap) Same(o Tap) bool {
 	return t.NIC == o.NIC && t.bridge == o.bridge && t.rateMbit == o.rateMbit
@@ -95,6 +98,9 @@ func (t *Tap) Same(o Tap) bool {
 
 // Update moves a tap that QEMU has open to its bridge and applies its rate limit.
 func (t *Tap) Update() error {
+	if t.router != "" {
+		return nil // nothing about it can change
+	}
 	link, err := netlink.LinkByName(t.name)
 	if err != nil {
 		return problem.New(problem.Unavailable, t.field, "interface %s no longer exists on the node: %w", t.name, err)
@@ -145,6 +151,9 @@ func (t *Tap) findBridge() (netlink.Link, error) {
 
 // Links returns the names of the host interfaces that Create creates.
 func (t *Tap) Links() []string {
+	if t.router != "" {
+		return []string{t.name, t.wireName()}
+	}
 	if t.rateMbit > 0 {
 		return []string{t.name, t.ifbName()}
 	}

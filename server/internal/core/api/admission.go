@@ -26,6 +26,8 @@ func coreAdmission() []feature.Step {
 		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpInject, Run: feature.Refusing(checkDrivers)},
 		// Scaling must not replace the running instances, so it is refused if the job lacks these settings.
 		{Phase: feature.Limit, On: feature.OpAny &^ (feature.OpScale | feature.OpAutoscale), Run: isolateContainers},
+		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert, Run: confineNetworks},
+		{Phase: feature.Limit, On: feature.OpInject, Run: func(_ context.Context, s *feature.Submission) error { return securitykind.CheckInjection(s.Job) }},
 		{Phase: feature.Limit, On: feature.OpAny, Run: feature.Changing(applyLimits)},
 		{Phase: feature.Finish, On: feature.OpSubmit, Run: keepUnchangedRun},
 	}

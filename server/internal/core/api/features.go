@@ -16,15 +16,23 @@ import (
 // can store it. Validate, plan and run share it, so they apply the same limits.
 func (a *API) acceptJob(ctx context.Context, sent *berthv1.Job) (_ *berthv1.Job, warnings []string, _ error) {
 	view, namespace, completed := a.store.View(), rpc.NamespaceOf(sent), sent
+	rights := rpc.NetworkRightsOf(ctx, view, namespace)
+	var stored *berthv1.Job
 	if rpc.PermissionsOf(ctx).Allows(acl.Read, namespace) { // any caller may validate a job
-		completed, warnings = workloadkind.CompleteJob(workloadkind.DefaultsOf(view.Resource, namespace), sent, view.Job(namespace, sent.GetName()))
+		stored = view.Job(namespace, sent.GetName())
+		var joined []string
+		completed, warnings = rights.StayOnNetwork(sent, stored)
+		completed, joined = workloadkind.CompleteJob(workloadkind.DefaultsOf(view.Resource, namespace), completed, stored)
+		warnings = append(warnings, joined...)
 	}
-	job, err := canonical(completed)
-	if err != nil && completed != sent {
-		if _, own := canonical(sent); own == nil {
+	job, err := canonical(rights.DefaultModes(completed, stored))
+	if err == nil {
+		warnings = append(warnings, rights.KeepHostNetwork(job, completed, stored)...)
+	} else if completed != sent {
+		if _, own := canonical(rights.DefaultModes(sent, stored)); own == nil {
 			p := problem.From(feature.FirstCause(err))
 			err = problem.New(p.Kind, p.Field, "the group joins the default network of namespace %q: %s", namespace, p.Reason).
-				WithRemedy("%s", strings.TrimPrefix(p.Remedy+`, or set mode = "bridge" in the group's network`, ", or "))
+				WithRemedy("%s", strings.TrimPrefix(p.Remedy+`, or set mode = "bridge" in the group's network if the limits grant it`, ", or "))
 		}
 	}
 	if err == nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/resourcerules"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/workload/owned"
 	"github.com/berthd/berth/server/internal/workload/share"
 )
 
@@ -35,13 +34,22 @@ func isolateContainers(ctx context.Context, s *feature.Submission) error {
 	return nil
 }
 
+// confineNetworks is the admission step that refuses network modes without a grant, and subjects the others to the egress policy.
+func confineNetworks(ctx context.Context, s *feature.Submission) error {
+	rights := rpc.NetworkRightsOf(ctx, s.View, s.Job.GetNamespace())
+	if s.View.FeatureLevel() >= securitykind.EgressPolicy.Since {
+		s.Job = rights.EnforceEgress(s.Job, s.Stored())
+	}
+	return rights.Check(s.Job, s.Stored())
+}
+
 // applyLimits is the admission step for a namespace's limits. Every call that adds work uses it.
 func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 	l, ns := rpc.LimitsOf(ctx, view, job.GetNamespace()), job.GetNamespace()
 	if l == nil {
 		return job, nil
 	}
-	err := securitykind.CheckJob(owned.AllowOffline(l, job), job)
+	err := securitykind.CheckJob(l, job)
 	if err == nil && view.Job(ns, job.GetName()) == nil {
 		err = resourcerules.CheckCount(securitykind.CountedJobs(view.Jobs(ns, "")), securitykind.MaxCount(l, "job"), "job", ns)
 	}

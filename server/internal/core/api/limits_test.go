@@ -67,7 +67,9 @@ func TestLimits(t *testing.T) {
 	submit(developer, "a", pool, "", plain+`"resources": {"memory_mib": 16, "memory_max_mib": 33},`).contains(t, 403, "memory_max")
 	submit(operator, "a", `"node_pool": "all",`, "", plain).contains(t, 403, "only the node pools lab")
 	limit(`{"host_network": false}`).contains(t, 200, "")
-	submit(developer, "a", "", "", plain).contains(t, 403, `mode "host"`)
+	for _, caller := range []string{developer, operator} {
+		submit(caller, "a", "", `"network": {"mode": "host"},`, plain).contains(t, 403, `mode "host"`)
+	}
 	limit(`{"tolerations": ["gpu"]}`).contains(t, 200, "")
 	submit(developer, "a", `"tolerations": [{"key": "gpu", "operator": "exists"}],`, "", plain).contains(t, 200, "")
 	submit(developer, "a", "", `"tolerations": [{"operator": "exists"}],`, plain).contains(t, 403, "only tolerations of the taints gpu")

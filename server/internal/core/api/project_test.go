@@ -102,7 +102,7 @@ func TestCreateProjectConverges(t *testing.T) {
 	}
 
 	// A job on the nodes' network keeps working when the project gets its own.
-	c.submit("shop", "old", "", 200, "")
+	c.submit("operator", "old", `"network": {"mode": "host"},`, 200, "")
 	c.put("operator", "ovn/default", ``, 200, "")
 	step("", "quota unchanged, network created, gateway skipped, security_group created, limits unchanged, backup skipped")
 	c.submit("shop", "old", "", 200, "stays outside the default network")
@@ -128,7 +128,7 @@ func TestCreateProjectConverges(t *testing.T) {
 		t.Error("a refused request left a namespace or a user")
 	}
 	c.put("operator", "project_template/default", `"omit": ["network", "backup"], "quota": {"allocs": 3}`, 200, "")
-	c.send("operator", "projects", `"name": "lab"`, 200, "the template omits it, so workloads use the nodes' network")
+	c.send("operator", "projects", `"name": "lab"`, 200, "the template omits it, so workloads are on the nodes' bridges")
 	if q := c.view().Namespace("lab").GetQuota(); q.GetAllocs() != 3 {
 		t.Errorf("got the quota %v", q)
 	}
@@ -219,7 +219,9 @@ func TestWorkloadsGetProjectDefaults(t *testing.T) {
 	c.submit("shop", "web", ports, 200, `"unchanged":true`)
 	c.submit("shop", "host", `"network": {"mode": "host"},`, 403, "does not allow the network mode")
 	c.submit("shop", "local", `"network": {"ports": [{"name": "a", "host_address": "127.0.0.1"}]},`, 400, "joins the default network")
-	if g := c.submit("shop", "bridged", `"network": {"mode": "bridge"},`, 200, "").GetGroups()[0]; g.NetworkMode() != berthv1.NetworkBridge {
+	check(c.submit("shop", "copied", `"network": {"mode": "bridge"},`, 200, "do not grant the mode"))
+	c.put("operator", "limits/shop", `"network_modes": ["bridge"]`, 200, "")
+	if g := c.submit("shop", "bridged", `"network": {"mode": "bridge"},`, 200, "").GetGroups()[0]; g.NetworkMode() != berthv1.NetworkBridge || !g.GetEnforceEgress() {
 		t.Errorf("got %v", g.GetNetwork())
 	}
 	c.runVMJob("guest", 1)

@@ -95,7 +95,7 @@ func TestNetworkReplacesNATs(t *testing.T) {
 func TestRehearsalsInAProject(t *testing.T) {
 	const rehearsal = `"rehearsal": true, `
 	c := newFullProject(t)
-	c.importVM("online", importWithNATs(false), 403, "does not allow the network mode")
+	c.importVM("online", importWithNATs(false), 403, "outside its network")
 	c.importVM("offline", importWithNATs(true), 200, "root")
 	c.importVM("trial", rehearsal+importWithNATs(false), 200, "root")
 	c.finishVolumes("trial.root")

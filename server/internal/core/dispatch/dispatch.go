@@ -27,6 +27,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/image/swarm"
+	"github.com/berthd/berth/server/internal/network/published"
 	"github.com/berthd/berth/server/internal/security/keyring"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/storage/volumes"
@@ -148,6 +149,7 @@ type Dispatcher struct {
 	registering chan struct{}
 	jobs        encodedJobs
 	platforms   platform.Cache
+	published   published.Scanner
 	// period caches the result of heartbeatInterval in ns, because reading the state waits for entries
 	// that are being applied. 0 means unknown.
 	period atomic.Int64

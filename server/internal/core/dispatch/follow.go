@@ -32,6 +32,8 @@ type follower struct {
 	tokens  map[string]keyring.Token // by topic key; used only by run
 	svids   map[string]spiffe.Issued // like tokens
 	hasZone bool                     // followZone has been started; used only by the receiver
+	// stopPublished ends the updates of the published ports, and is nil without them. It is used only by the receiver.
+	stopPublished context.CancelFunc
 
 	mu     sync.Mutex
 	topics []*berthv1.Topic
@@ -56,13 +58,29 @@ func (s *session) follow(ctx context.Context, topics []*berthv1.Topic) {
 			go s.guard(func() { s.followZone(ctx) })
 		}
 	}
+	if wanted := slices.ContainsFunc(topics, (*berthv1.Topic).GetPublishedPorts); wanted && f.stopPublished == nil {
+		var following context.Context
+		following, f.stopPublished = context.WithCancel(ctx)
+		go s.guard(func() { s.server.published.Follow(following, s.server.cfg.Store, s.sendPublished) })
+	} else if !wanted && f.stopPublished != nil {
+		f.stopPublished()
+		f.stopPublished = nil
+	}
 	f.mu.Lock()
-	f.topics = topics
+	f.topics = slices.DeleteFunc(slices.Clone(topics), (*berthv1.Topic).GetPublishedPorts)
 	f.mu.Unlock()
 	select {
 	case f.changed <- struct{}{}:
 	default:
 	}
+}
+
+func (s *session) sendPublished(ports []berthv1.PortRange) {
+	k := &berthv1.Known{Topic: berthv1.PublishedPortsTopic()}
+	for _, r := range ports {
+		k.PublishedPorts = append(k.PublishedPorts, &berthv1.PublishedPorts{Address: r.Address, Protocol: r.Protocol, First: uint32(r.First), Last: uint32(r.Last)})
+	}
+	s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: k}})
 }
 
 func (f *follower) currentTopics() []*berthv1.Topic {

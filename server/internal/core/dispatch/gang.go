@@ -2,8 +2,11 @@ package dispatch
 
 import (
 	"cmp"
+	"fmt"
+	"net"
 	"slices"
 
+	"github.com/berthd/berth/internal/network/nodenet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -72,26 +75,34 @@ func gangRoster(view *state.View, nodeID, allocID string) *berthv1.GangRoster {
 	}
 	slices.SortFunc(seats, seat.compare)
 	roster := &berthv1.GangRoster{Rank: uint32(slices.Index(seats, ownSeat)), Size: uint32(len(seats))}
+	// A member that a release up to feature level 4 has placed has no tunnel.
+	tunneled := job.TunnelsGang(spec) && len(seats) <= maxRoster && !slices.ContainsFunc(seats, func(at seat) bool {
+		row := members[at]
+		return grantNamed(&row, berthv1.TunnelPort) == nil
+	})
 	if len(seats) > maxRoster {
 		seats = seats[:1]
 	}
 	for _, at := range seats {
 		row := members[at]
-		roster.Members = append(roster.Members, gangMember(view, job, &row))
+		roster.Members = append(roster.Members, gangMember(view, job, &row, len(roster.Members), tunneled))
 	}
 	return roster
 }
 
-func gangMember(view *state.View, job *berthv1.Job, row *state.AllocRow) *berthv1.GangMember {
+func gangMember(view *state.View, job *berthv1.Job, row *state.AllocRow, rank int, tunneled bool) *berthv1.GangMember {
 	node := view.Node(row.NodeID())
 	m := &berthv1.GangMember{Address: node.GetAddress(), Launcher: row.Group() == job.GetResultGroup()}
 	if job.GetSlurm() != nil {
 		m.NodeName = node.GetName()
 	}
-	for _, p := range row.Assignment().GetPorts() {
-		if p.GetName() == berthv1.RendezvousPort {
-			m.Address, m.Port = p.AddressOn(node), p.GetPort()
-		}
+	if p := grantNamed(row, berthv1.RendezvousPort); p != nil {
+		m.Address, m.Port = p.AddressOn(node), p.GetPort()
+	}
+	if tunneled {
+		p := grantNamed(row, berthv1.TunnelPort)
+		m.Tunnel, m.Mac = net.JoinHostPort(p.AddressOn(node), fmt.Sprint(p.GetPort())), nodenet.GangMAC(row.ID().String())
+		m.Address, m.Port = nodenet.GangAddress(rank).String(), grantNamed(row, berthv1.RendezvousPort).Target()
 	}
 	for _, t := range row.Assignment().GetTasks() {
 		for _, d := range t.GetDevices() {
@@ -101,4 +112,14 @@ func gangMember(view *state.View, job *berthv1.Job, row *state.AllocRow) *berthv
 		}
 	}
 	return m
+}
+
+// grantNamed returns an allocation's port, or nil.
+func grantNamed(row *state.AllocRow, name string) *berthv1.PortGrant {
+	for _, p := range row.Assignment().GetPorts() {
+		if p.GetName() == name {
+			return p
+		}
+	}
+	return nil
 }

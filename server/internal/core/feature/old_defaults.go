@@ -29,13 +29,18 @@ func (g LiveGroup) Allocs() iter.Seq[*state.AllocRow] {
 	}
 }
 
-// ByTenant reports whether the group is in a project, or its submitter lacks the capability cluster-write. Earlier
-// releases did not record that, so it also judges by the author's current rights.
+// ByTenant reports whether the group is in a project, or was submitted by a tenant.
 func (g LiveGroup) ByTenant() bool {
-	ns := g.view.Namespace(g.Job.GetNamespace())
-	if g.Job.GetByTenant() || ns.GetTemplate() != "" {
+	return g.view.Namespace(g.Job.GetNamespace()).GetTemplate() != "" || g.SubmittedByTenant()
+}
+
+// SubmittedByTenant reports whether the group's submitter lacks the capability cluster-write. Earlier
+// releases did not record that, so it also judges by the author's current rights.
+func (g LiveGroup) SubmittedByTenant() bool {
+	if g.Job.GetByTenant() {
 		return true
 	}
+	ns := g.view.Namespace(g.Job.GetNamespace())
 	kind, id, _ := strings.Cut(g.Job.GetModifiedBy().GetId(), ":")
 	if token := g.view.Token(id); kind == "token" && token != nil {
 		return acl.ForToken(token, g.view.Policy).Missing(acl.ClusterWrite) != 0

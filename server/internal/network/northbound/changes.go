@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/internal/network/tenantnet"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -29,6 +30,8 @@ type pending struct {
 	ports     map[owner]bool
 	// services are those whose instances have changed.
 	services map[owner]bool
+	// published are the nodes' published ports, if they have changed.
+	published *[]berthv1.PortRange
 	// edited are the owners whose rows have changed in the database.
 	edited map[owner]bool
 }
@@ -65,6 +68,8 @@ func (p *projector) noteChange(c *state.Change) {
 		switch {
 		case spec && (o.kind == networkkind.OVN.Name || o.kind == kindExternal || o.kind == kindBGP):
 			p.note(func(n *pending) { n.everything = true })
+		case o.kind == securitykind.EgressPolicy.Name && (spec || !proto.Equal(before.GetStatus().GetDetails(), after.GetStatus().GetDetails())):
+			p.note(func(n *pending) { n.everything = true })
 		case o.kind == traffickind.LoadBalancer.Name:
 			for r := range p.Store.View().Resources(kindBGP, "") {
 				p.note(func(n *pending) { n.edited[ownerOf(r)] = true })
@@ -98,8 +103,14 @@ func (p *projector) takePending() pending {
 // apply updates the world, and marks the owners that the changes may affect.
 func (p *projector) apply(n pending) {
 	maps.Copy(p.dirty, n.edited)
-	if n.everything || p.world == nil {
+	reloads := n.everything || p.world == nil
+	if reloads {
 		p.reload()
+	}
+	if n.published != nil {
+		p.world.published, p.dirty[exceptionsOwner] = *n.published, true
+	}
+	if reloads {
 		return
 	}
 	p.world.view = p.Store.View()
@@ -194,7 +205,7 @@ func (p *projector) reload() {
 	w := newWorld(p.Store.View())
 	w.usage, w.ledger = newUsage(), newLedger()
 	if p.world != nil {
-		w.ledger = p.world.ledger
+		w.ledger, w.published = p.world.ledger, p.world.published
 		p.markAll() // those that no longer exist
 	}
 	for stored := range w.view.Ports("", "") {
@@ -224,6 +235,7 @@ func (p *projector) markAll() {
 	for r := range p.world.view.Resources(kindBGP, "") { // also one that has been deleted since
 		p.dirty[ownerOf(r)] = true
 	}
+	p.dirty[exceptionsOwner] = true
 	p.markExternal()
 }
 
@@ -304,6 +316,7 @@ func (p *projector) applyPort(o owner, stored *berthv1.NetworkPort, sets map[str
 	before, after := w.usage.ports[o], newPort(w.view, stored)
 	if before != nil && after != nil && after.attach == nil { // its job was purged while it stops
 		after.attach, after.primary, after.sets, after.allowed = before.attach, before.primary, before.sets, before.allowed
+		after.confined = before.confined
 	}
 	p.dirty[o] = true
 	w.usage.replace(o, after, func(changed owner) {

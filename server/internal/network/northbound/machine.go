@@ -4,11 +4,22 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"github.com/berthd/berth/internal/network/tenantnet"
 )
 
 // A bare-metal machine has no logical port: it is a host on the physical network, which the router
 // resolves with ARP. Only its routed traffic passes OVN, between a localnet port and a router
 // port. OVN tracks connections on neither, so the rules apply to the packets that visibly open one.
+// The router does track what it translates, so it marks the packets from outside that are not replies, and
+// the rules apply to those in any protocol.
+
+const (
+	// unsolicitedMark is that mark. It is local to the gateway node.
+	unsolicitedMark = "190"
+	// policyMark is the priority of the router's policy that sets it.
+	policyMark = 2000
+)
 
 // opening returns the match for a TCP SYN or an echo request.
 func (f family) opening() string {
@@ -35,7 +46,22 @@ func (p *projection) machineACL(n *network, d direction, priority int, action st
 func (p *projection) machine(n *network, port *port) {
 	for _, f := range families {
 		p.machineACL(n, ingress, priorityDefault, drop, f, port.addresses, f.opening())
+		if own := f.prefixes(hostPrefixes(port.addresses)); len(own) > 0 && n.router != nil && n.router.gateway != nil {
+			match := and(egress.ofPort(n.router.externalPortName()), anyIn("dst", own), "!ct.rpl")
+			p.add(string(f), &routerPolicy{Priority: policyMark, Match: match, Action: "allow", Options: map[string]string{"pkt_mark": unsolicitedMark}},
+				p.ref(n.router.owner, tableRouter, ""))
+			p.machineACL(n, ingress, priorityDefault-2, drop, f, port.addresses, "pkt.mark == "+unsolicitedMark)
+			// OVN cannot negate a protocol. For these two, opening decides.
+			p.machineACL(n, ingress, priorityDefault-1, "allow", f, port.addresses, "(tcp || "+f.portsMatch(tenantnet.Ports{Protocol: "icmp"})+")")
+		}
 	}
+}
+
+func hostPrefixes(addresses []netip.Addr) (prefixes []netip.Prefix) {
+	for _, a := range addresses {
+		prefixes = append(prefixes, hostPrefix(a))
+	}
+	return prefixes
 }
 
 // machinesOf returns the addresses of a set's machines on a network.
@@ -52,8 +78,9 @@ func (t *tracer) unfiltered(n *network, remote netip.Addr) string {
 	switch {
 	case n.router == nil || n.existingRouter(s) || contains(prefixesOf(n.subnets), remote):
 		return "a machine's security groups apply only at Berth's router"
+	case remote == t.src && n.router.gateway != nil && !contains(slices.Concat(t.private(n.router), n.router.sitePrefixes()), remote):
 	case !slices.Contains([]uint8{1, 6, 58}, familyOf(t.dst).protocol(t.ports)):
-		return "a machine's security groups apply only to TCP and ping"
+		return "a machine's security groups apply only to TCP and ping, except from outside"
 	}
 	return ""
 }

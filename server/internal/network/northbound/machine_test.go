@@ -59,7 +59,8 @@ func TestMachine(t *testing.T) {
 		probe{from: machine, to: "203.0.113.1", port: "80/tcp", want: "outside 203.0.113.50."},
 		probe{from: out, to: "203.0.113.50", port: "80/tcp", want: "db 203.0.113.1."},
 		probe{from: out, to: "203.0.113.50", port: "81/tcp"},
-		probe{from: out, to: "203.0.113.50", port: "82/udp", want: "db", comment: "UDP is not filtered"},
+		probe{from: out, to: "203.0.113.50", port: "82/udp", comment: "no rule allows it"},
+		probe{from: machine, to: "203.0.113.1", port: "82/udp", want: "outside", comment: "the reply passes"},
 		probe{from: web.netns, to: "10.1.0.3", port: "80/tcp", want: "db 10.2.0.3."},
 		probe{from: web.netns, to: "fd00:1::3", port: "80/tcp", want: "db fd00:2::3."},
 		probe{from: web.netns, to: "10.1.0.3", port: "81/tcp"},
@@ -80,7 +81,7 @@ func TestMachine(t *testing.T) {
 	}
 
 	t.Log("egress rules apply live, and replies still pass")
-	restricted := allowing([]string{"81/tcp"})
+	restricted := allowing([]string{"81/tcp", "82/udp"})
 	restricted.Egress = []*berthv1.SecurityRule{{Ports: []string{"81/tcp"}}}
 	f.set("a", "db", restricted)
 	f.expect(
@@ -88,6 +89,7 @@ func TestMachine(t *testing.T) {
 		probe{from: machine, to: "203.0.113.1", port: "81/tcp", want: "outside"},
 		probe{from: out, to: "203.0.113.50", port: "80/tcp"},
 		probe{from: out, to: "203.0.113.50", port: "81/tcp", want: "db"},
+		probe{from: out, to: "203.0.113.50", port: "82/udp", want: "db"},
 	)
 
 	t.Log("without groups or a gateway, the machine accepts no routed connection and may open any")

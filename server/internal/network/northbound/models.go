@@ -167,6 +167,7 @@ type routerPolicy struct {
 	Match       string            `ovsdb:"match"`
 	Action      string            `ovsdb:"action"`
 	Nexthops    []string          `ovsdb:"nexthops"`
+	Options     map[string]string `ovsdb:"options"`
 }
 
 type nat struct {

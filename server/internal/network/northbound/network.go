@@ -16,6 +16,7 @@ import (
 const (
 	groupAll       = "all"
 	groupUngrouped = "ungrouped" // the ports without security groups
+	groupConfined  = "confined"  // the ports with enforce_egress
 )
 
 const leaseSeconds = "3600"
@@ -84,6 +85,7 @@ func (p *projection) network(n *network) {
 	}
 	p.add("dns", &switchPort{Name: tenantnet.DNSPort(n.namespace, n.name), Type: "localport", Addresses: []string{strings.Join(dns, " ")}}, sw)
 	p.defaultRules(n, sw)
+	p.confine(n)
 	status := &berthv1.TenantNetworkStatus{Mtu: tenantnet.MTU(n.spec, p.ovn), FormerSubnets: texts(formerOf(n.subnets))}
 	if n.router != nil {
 		p.routerInterface(n, sw)

@@ -152,7 +152,7 @@ func newProjector(cfg Config) *projector {
 	}
 	p.loop = &controller.Controller[struct{}]{
 		Name: "northbound", Log: cfg.Log, Reconcile: p.reconcile, MaxBackoff: retryInterval,
-		Sources: []controller.Source[struct{}]{p.stayConnected, controllers.Feed[struct{}]{
+		Sources: []controller.Source[struct{}]{p.stayConnected, p.followPublished, controllers.Feed[struct{}]{
 			Store: cfg.Store, Tables: []state.Table{state.TableResources, state.TablePorts, state.TableNodes, state.TableServices},
 			All:     func(*state.View, func(struct{})) { p.note(func(n *pending) { n.everything = true }) },
 			Changed: func(c *state.Change, _ func(struct{})) { p.noteChange(c) },

@@ -21,6 +21,8 @@ type port struct {
 	attach *berthv1.NetworkAttach
 	// primary is set for an instance's first attachment.
 	primary bool
+	// confined is set if its group has enforce_egress.
+	confined bool
 	// machine is set for a bare-metal machine; see machine.go.
 	machine bool
 	// chassis may bind the port. During a live migration, the second is the target.
@@ -55,6 +57,7 @@ func newPort(view *state.View, stored *berthv1.NetworkPort) *port {
 	}
 	newest := stored.GetHolders()[len(stored.GetHolders())-1]
 	group := view.JobVersion(namespace, stored.GetJob(), newest.GetJobVersion()).GroupNamed(stored.GetGroup())
+	p.confined = group.GetEnforceEgress()
 	if attachments := group.GetNetwork().GetAttachments(); len(attachments) > 0 {
 		p.primary = attachments[0].GetNetwork() == p.network()
 	}
@@ -113,6 +116,9 @@ func (p *projection) port(s *space, port *port) {
 	r := p.add("", m, sw, p.ref(n.owner, tablePortGroup, groupAll))
 	if port.ungrouped() {
 		r.parents = append(r.parents, p.ref(n.owner, tablePortGroup, groupUngrouped))
+	}
+	if port.confined && p.confines(n) {
+		r.parents = append(r.parents, p.ref(n.owner, tablePortGroup, groupConfined), p.ref(exceptionsOwner, tablePortGroup, groupConfined))
 	}
 	for _, set := range port.sets {
 		r.parents = append(r.parents, p.ref(set, tablePortGroup, n.name))

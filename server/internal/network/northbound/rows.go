@@ -42,6 +42,7 @@ var (
 const (
 	kindPort    = "port" // its name is "NETWORK/PORT"
 	kindService = "service"
+	kindEgress  = "egress"
 )
 
 // owner is the object from which a set of rows follows.
@@ -118,6 +119,10 @@ func (w *world) project(o owner) *projection {
 	p := &projection{world: w, owner: o}
 	if o.kind == kindExternal {
 		p.externalNetwork(w.external(o.name))
+		return p
+	}
+	if o == exceptionsOwner {
+		p.exceptions()
 		return p
 	}
 	if o.kind == kindBGP {

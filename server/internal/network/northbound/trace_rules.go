@@ -20,6 +20,9 @@ func (t *tracer) filter(n *network, p *port, d direction) (allowed bool, reason 
 	if why := t.unfiltered(n, remote); p.machine && why != "" {
 		return true, d.name + " allowed (" + why + ")"
 	}
+	if d == egress && t.deniedByPolicy(n, p) {
+		return false, "the egress policy denies " + remote.String() + "; an operator can add it to allow_addresses"
+	}
 	if n.isDNS(remote) {
 		return true, d.name + " allowed (DNS server)"
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	egressrules "github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -20,7 +21,8 @@ import (
 type world struct {
 	view    *state.View
 	cluster string
-	ovn     *berthv1.OVN // nil if tenant networks are not enabled
+	ovn     *berthv1.OVN       // nil if tenant networks are not enabled
+	egress  *egressrules.Rules // nil without an egress policy
 
 	// The projector deletes entries that are out of date.
 	spaces    map[string]*space
@@ -31,11 +33,14 @@ type world struct {
 	// A trace has neither.
 	usage  *usage
 	ledger *ledger
+	// published are the nodes' published ports, which a trace looks up itself.
+	published []berthv1.PortRange
 }
 
 func newWorld(view *state.View) *world {
 	return &world{
 		view: view, cluster: view.ClusterID(), ovn: networkkind.OVN.Spec(live(view.Resource(networkkind.OVN.Ref("", networkkind.OVN.FixedName)))),
+		egress: egressRules(view),
 		spaces: map[string]*space{}, externals: map[string]*external{}, gateways: map[string][]*berthv1.Node{}, routes: map[string][]route{},
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // network plans the network, its gateway and its security group. It reports whether the project has a network.
 func (p *planner) network() bool {
-	const name, effect = securitykind.ProjectPartName, ", so workloads use the nodes' network, where other tenants can reach them"
+	const name, effect = securitykind.ProjectPartName, ", so workloads are on the nodes' bridges, where other tenants can reach the ports that they publish"
 	stored, outcome := p.View.Resource(networkkind.Network.Ref(p.name, name)), Unchanged
 	switch ovn := p.View.Resource(networkkind.OVN.Ref("", networkkind.OVN.FixedName)); {
 	case stored != nil:

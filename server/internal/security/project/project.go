@@ -159,7 +159,7 @@ func (p *planner) limits(isolated bool) {
 	}
 	if isolated && limits.HostNetwork == nil {
 		if job := p.jobOnHostNetwork(); job != "" {
-			detail += fmt.Sprintf("; the nodes' network stays allowed, because %q uses it", job)
+			detail += fmt.Sprintf("; operators may still use the nodes' network, because %q uses it", job)
 		} else {
 			limits.HostNetwork, detail = new(false), detail+`; the network mode "host" is refused`
 		}
@@ -171,10 +171,10 @@ func (p *planner) limits(isolated bool) {
 	p.part("limits", outcome, "%s", detail)
 }
 
-// jobOnHostNetwork returns the name of a job or VM that the limit host_network would refuse, or "".
+// jobOnHostNetwork returns the name of a job that the limit host_network would refuse, or "".
 func (p *planner) jobOnHostNetwork() string {
 	for job := range p.View.Jobs(p.name, "") {
-		if !job.GetPurge() && slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return g.NetworkMode() == berthv1.NetworkHost }) {
+		if !job.GetPurge() && slices.ContainsFunc(job.GetGroups(), (*berthv1.Group).UsesHostNetwork) {
 			return job.GetName()
 		}
 	}

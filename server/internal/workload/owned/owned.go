@@ -43,13 +43,14 @@ func Admit(view *state.View, r *berthv1.Resource, built *berthv1.Job) (*berthv1.
 	}
 	job := jobspec.Canonicalize(built)
 	job.Owner, job.ByTenant = r.AsOwner(), r.GetByTenant() && view.FeatureLevel() >= securitykind.EgressPolicy.Since
+	job = enforceEgress(view, r, job)
 	limits := securitykind.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant())
 	if limits == nil {
 		return job, nil
 	}
 	limits.Drivers, limits.MinOomScoreAdj, limits.RequireUserNamespace = nil, nil, nil
 	job = securitykind.LimitPreemption(limits, securitykind.LimitDefaultPriority(limits, job, built))
-	return job, securitykind.CheckJob(AllowOffline(limits, job), job)
+	return job, securitykind.CheckJob(limits, job)
 }
 
 // Sync writes a new version of an admitted job if the stored one differs, was stopped, or has a

@@ -69,6 +69,15 @@ func spec(s *berthv1.SlurmJob, namespace, pool string) *berthv1.Job {
 	return job
 }
 
+// useHostNetwork puts a job with several nodes in the nodes' network, if the operator has granted that, as for RoCE.
+func useHostNetwork(job *berthv1.Job, limits *berthv1.Limits) {
+	if job.GetGang() && limits.GetHostNetwork() {
+		for _, g := range job.GetGroups() {
+			g.Network = &berthv1.Network{Mode: berthv1.NetworkHost}
+		}
+	}
+}
+
 func constraints(o *berthv1.SlurmOptions) (list []*berthv1.Constraint) {
 	for _, choices := range o.GetFeatures() {
 		list = append(list, &berthv1.Constraint{Attribute: "meta." + featuresKey, Operator: "any_of", Value: strings.ReplaceAll(choices, "|", ",")})
@@ -105,9 +114,6 @@ func group(s *berthv1.SlurmJob, name string, count uint32) *berthv1.Group {
 			"image":      structpb.NewStringValue(strings.Replace(strings.TrimPrefix(image, "docker://"), "#", "/", 1)), // pyxis writes REGISTRY#IMAGE
 			"entrypoint": structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{structpb.NewStringValue(stepd.Program)}}),
 		}
-	}
-	if o.GetNodes() > 1 {
-		g.Network = &berthv1.Network{Mode: berthv1.NetworkHost}
 	}
 	if o.GetSignal() != "" {
 		g.Checkpoint = &berthv1.Checkpoint{Signal: stepd.WarningSignal, Grace: durationpb.New(max(o.GetSignalLead().AsDuration(), time.Second))}

@@ -50,6 +50,7 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 	resp := &berthv1.SubmitSlurmJobResponse{Id: sized.GetId(), Namespace: namespace, Job: slurm.JobName(sized.GetId())}
 	for _, part := range split(sized) {
 		job := spec(part, namespace, pool)
+		useHostNetwork(job, rpc.LimitsOf(ctx, view, namespace))
 		job.DependsOn, job.UnixUser = slices.Concat(dependencies, earlierElements(part)), q.GetUnixUser()
 		var admitted *berthv1.Job
 		if admitted, resp.Warnings, err = s.register(ctx, q, part, job); err != nil {

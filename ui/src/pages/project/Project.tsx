@@ -30,7 +30,7 @@ export function Project({ name }: { name: string }) {
             <Facts
               facts={{
                 Description: description,
-                Network: network ?? "None; workloads use the nodes' network",
+                Network: network ?? "None; workloads use the nodes' bridges",
                 "Security groups": security_groups?.join(", "),
                 Backups: backup?.schedule ? `${backup.schedule} (UTC), to target ${backup.target}` : "None",
               }}

@@ -2,6 +2,8 @@
 # Prints the configuration of MariaDB. A node's name begins with its start time, for the choice of the writer.
 set -eu
 tls="socket.ssl_key=/secrets/key.pem;socket.ssl_cert=/secrets/cert.pem;socket.ssl_ca=/secrets/ca.pem"
+ist_bind= # the node's bridge lacks the advertised address
+[ "${BERTH_ALLOC_IP:-$BERTH_IP_GALERA}" = "$BERTH_IP_GALERA" ] || ist_bind="ist.recv_bind=$BERTH_ALLOC_IP:$BERTH_PORT_IST;"
 cat <<EOF
 [mariadbd]
 datadir = /data/db
@@ -30,7 +32,7 @@ wsrep_provider = /usr/lib/galera/libgalera_smm.so
 wsrep_cluster_name = $(echo "$MEMBERS" | sha1sum | cut -c 1-20)
 wsrep_node_name = $(date +%s)-m$BERTH_ALLOC_INDEX
 wsrep_node_address = $BERTH_IP_GALERA:$BERTH_PORT_GALERA
-wsrep_provider_options = "gmcast.listen_addr=ssl://0.0.0.0:$BERTH_PORT_GALERA;ist.recv_addr=$BERTH_IP_GALERA:$BERTH_PORT_IST;pc.recovery=false;$tls"
+wsrep_provider_options = "gmcast.listen_addr=ssl://0.0.0.0:$BERTH_PORT_GALERA;ist.recv_addr=$BERTH_IP_GALERA:$BERTH_PORT_IST;${ist_bind}pc.recovery=false;$tls"
 wsrep_sst_method = mariabackup
 wsrep_sst_auth = app:
 wsrep_sst_receive_address = $BERTH_IP_GALERA:$BERTH_PORT_SST

@@ -118,6 +118,9 @@ func compare(oldJob, newJob *berthv1.Job, old, next *berthv1.Group) step {
 	if !proto.Equal(oldJob.GetSession(), newJob.GetSession()) { // the task reads it when it starts
 		return step{update: replaced}
 	}
+	if next.GetEnforceEgress() && next.BehindNAT() && !old.BehindNAT() { // the NAT router is created before the VM starts
+		return step{update: replaced}
+	}
 	if proto.Equal(before, after) {
 		return step{update: inPlace}
 	}
@@ -162,7 +165,7 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	}
 	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads = nil, false, nil, nil, nil
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
-	c.Backup, c.StandbyCount, c.Power, c.EnforceDisk = nil, nil, nil, false
+	c.Backup, c.StandbyCount, c.Power, c.EnforceDisk, c.EnforceEgress = nil, nil, nil, false, false
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
 	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
 	for _, a := range c.GetNetwork().GetAttachments() {
