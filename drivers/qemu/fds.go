@@ -87,16 +87,12 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 
 // addDevice adds a device, without an I/O thread that is unsafe in the running QEMU.
 func addDevice(ctx context.Context, mon *qmp.Monitor, args json.RawMessage) error {
-	if safe := machine.InMainThread(string(args)); safe != string(args) {
-		var version struct{ QEMU struct{ Major int } }
-		if err := mon.Run(ctx, "query-version", nil, &version); err != nil {
-			return err
-		}
-		if version.QEMU.Major < machine.IOThreadVersion {
-			args = json.RawMessage(safe)
-		}
+	var version struct{ QEMU struct{ Major int } }
+	if err := mon.Run(ctx, "query-version", nil, &version); err != nil {
+		return err
 	}
-	return mon.Run(ctx, "device_add", args, nil)
+	safe := machine.WithSafeIOThread(string(args), version.QEMU.Major >= machine.IOThreadVersion)
+	return mon.Run(ctx, "device_add", json.RawMessage(safe), nil)
 }
 
 // addObject adds a QEMU object. It sends a secret's value, because QEMU cannot read the file.

@@ -43,10 +43,10 @@ func TestIOThreadByDefaultWhereSafe(t *testing.T) {
 	f := setUp(t)
 	task := f.task(f.haltedVM(disk("root", nil)))
 	f.start(task)
-	task, err := f.update(task, f.haltedVM(disk("root", nil), disk("scsi", block{"bus": "scsi"})), 1000, 96)
+	task, err := f.update(task, f.haltedVM(disk("root", nil), disk("more", nil), disk("scsi", block{"bus": "scsi"})), 1000, 96)
 	f.must(err)
-	for _, device := range []string{"disk-root", "scsi0"} {
-		if thread := f.ioThreadOf(task, device); (thread != "") != (f.qemuMajor() >= 9) {
+	for device, want := range map[string]bool{"disk-root": f.qemuMajor() >= 9, "disk-more": f.qemuMajor() >= 9, "scsi0": false} {
+		if thread := f.ioThreadOf(task, device); (thread != "") != want {
 			t.Errorf("with QEMU %d, %s has the I/O thread %q", f.qemuMajor(), device, thread)
 		}
 	}
@@ -61,7 +61,7 @@ func TestAdoptedIOThreads(t *testing.T) {
 	}
 	config := qemutest.With(f.haltedVM(disk("root", nil), disk("scsi", block{"bus": "scsi"})), drivertest.Config{"io_threads": 1})
 	from, to := f.task(config), dest.task(config)
-	if f.adopt(from, f.start(from)); f.ioThreadOf(from, "scsi0") == "" {
+	if f.adopt(from, f.start(from)); f.ioThreadOf(from, "disk-root") == "" {
 		t.Fatal("the VM has no I/O thread")
 	}
 	// The kernel closes a killed agent's descriptors in the same way.

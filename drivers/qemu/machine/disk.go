@@ -64,6 +64,7 @@ func (b *builder) controller(bus string, sata, scsi int) error {
 	case bus == "scsi" && scsi == 0:
 		b.begin("scsi0")
 		defer b.end()
+		// No launch uses this thread (WithSafeIOThread), but the Layout of earlier snapshots includes it.
 		return b.pluggableDevice(b.iothread(props{{"driver", b.board.virtio("scsi")}, {"id", "scsi0"}}, 0), -1)
 	}
 	return nil

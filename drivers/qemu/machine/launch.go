@@ -29,8 +29,8 @@ func (m *Machine) LineFor(l Launch, host *Host) (line []string) {
 			o[1] = strings.Replace(o[1], denyUserChange, "elevateprivileges=allow", 1)
 		case o[0] == "-netdev":
 			o[1] = withOpenTap(o[1], l.TapFDs)
-		case o[0] == "-device" && !host.hasQEMU(m.Binary, IOThreadVersion, 0):
-			o[1] = InMainThread(o[1])
+		case o[0] == "-device":
+			o[1] = WithSafeIOThread(o[1], host.hasQEMU(m.Binary, IOThreadVersion, 0))
 		}
 		line = append(line, o...)
 	}
@@ -67,10 +67,12 @@ func (m *Machine) HasUnsafeIOThreads(host *Host) bool {
 	return len(m.IOThreads) > 0 && !host.hasQEMU(m.Binary, IOThreadVersion, 0)
 }
 
-// InMainThread removes the I/O thread from the options of a device. The guest notices no difference.
-func InMainThread(device string) string {
-	var v struct{ IOThread string }
-	if json.Unmarshal([]byte(device), &v) != nil {
+// WithSafeIOThread removes the I/O thread from the options of a device, unless the QEMU is recent and the device is a
+// virtio disk. With QEMU 10.0, a busy SCSI disk in an I/O thread has stalled permanently between backups and snapshots.
+// The guest notices no difference.
+func WithSafeIOThread(device string, recent bool) string {
+	var v struct{ Driver, IOThread string }
+	if json.Unmarshal([]byte(device), &v) != nil || recent && !strings.HasPrefix(v.Driver, "virtio-scsi") {
 		return device
 	}
 	return strings.Replace(device, fmt.Sprintf(`,"iothread":%q`, v.IOThread), "", 1)

@@ -41,7 +41,7 @@ func TestIOThreadFollowsTheVersion(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for version, want := range map[string]int{"7.2.22": 0, "8.2.2": 0, "9.0.0": 2} {
+	for version, want := range map[string]int{"7.2.22": 0, "8.2.2": 0, "9.0.0": 1} {
 		host := &Host{Guests: map[string]Guest{"amd64": {Binary: m.Binary, Version: version}}}
 		if got := strings.Count(lineFor(m, Launch{}, version), `"iothread":"io0"`); got != want || m.HasUnsafeIOThreads(host) != (want == 0) {
 			t.Errorf("QEMU %s: %d devices have the I/O thread", version, got)
