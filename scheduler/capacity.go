@@ -75,7 +75,7 @@ func (f *Fleet) Free(nodeID string) Use {
 	free := Use{CPUMilli: u.Sum().Milli, MemoryMiB: u.Sum().Memory + u.SumHugeMiB(), DiskMiB: u.FreeDisk()}
 	for i := range u.Machine().Devices {
 		d := &u.Machine().Devices[i]
-		free.addShare(d.Kind, uint32(u.FreeDevice(i)), d.GPUMilli)
+		free.addShare(d.Kind, u.FreeDevice(i), d.GPUMilli)
 	}
 	return free
 }

@@ -60,7 +60,7 @@ func owner(t *testing.T, path string) string {
 }
 
 // mountTemp mounts a new filesystem.
-func mountTemp(t *testing.T, fstype string, flags uintptr) string {
+func mountTemp(t testing.TB, fstype string, flags uintptr) string {
 	dir := t.TempDir()
 	check(t, unix.Mount(fstype, dir, fstype, flags, ""))
 	t.Cleanup(func() { check(t, unix.Unmount(dir, unix.MNT_DETACH)) })
@@ -397,5 +397,37 @@ func TestSnapshotsMustSupportIDMapping(t *testing.T) {
 	check(t, d.checkSnapshots(""))
 	if err := d.checkSnapshots(mountTemp(t, "ramfs", 0)); err == nil {
 		t.Error("ramfs passed the check")
+	}
+}
+
+// BenchmarkStart reports the time of a start in a user namespace, relative to one without. ramfs stands for
+// the tmpfs of secrets before Linux 6.3, which needs bindfs.
+func BenchmarkStart(b *testing.B) {
+	if err := checkUserNamespaces(); err != nil {
+		b.Skip("needs user namespaces: ", err)
+	}
+	n := newNode(b)
+	d := n.driver(b)
+	start(b, d, n.task(b, d, n.shell(idle))) // unpacks the image
+	total := map[string]time.Duration{}
+	for b.Loop() {
+		for _, kind := range []string{"plain", "mapped", "bindfs"} {
+			task := n.task(b, d, n.shell(idle))
+			if kind == "bindfs" {
+				task.Dirs.Secrets = mountTemp(b, "ramfs", 0)
+			}
+			began := time.Now()
+			if kind != "plain" {
+				users, err := userns.Create(task.AllocID, "")
+				check(b, err)
+				b.Cleanup(func() { check(b, userns.Remove(task.AllocID)) })
+				task.UserNamespace = users
+			}
+			start(b, d, task)
+			total[kind] += time.Since(began)
+		}
+	}
+	for _, kind := range []string{"mapped", "bindfs"} {
+		b.ReportMetric(float64(total[kind])/float64(total["plain"]), kind+"/plain")
 	}
 }
