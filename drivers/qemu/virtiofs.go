@@ -72,8 +72,8 @@ func (d *Driver) startVirtiofs(ctx context.Context, t *drivers.Task, m *machine.
 		}
 		_, err = start(dir, group, []*os.File{listener}, 0, "unshare", slices.Concat(
 			[]string{"--mount", "/bin/sh", "-c", virtiofsScript, "sh", mount.Source, accessOption(mount)}, program,
-			// Both implementations accept these options.
-			[]string{"--fd=3", "--rlimit-nofile=0", "-o", "source=" + mount.Source, "-o", "cache=auto", "-o", "modcaps=-mknod", "-o", "log_level=err"},
+			// Both implementations accept these options. They have no common one for the log level.
+			[]string{"--fd=3", "--rlimit-nofile=0", "-o", "source=" + mount.Source, "-o", "cache=auto", "-o", "modcaps=-mknod"},
 		))
 		if listener.Close(); err != nil {
 			return unavailable("starting virtiofsd", err)
