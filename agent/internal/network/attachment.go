@@ -125,7 +125,11 @@ func (a *attachment) attach(ctx context.Context) error {
 	if a.Bridge == nil {
 		return a.cniAdd(ctx)
 	}
-	if err := a.Bridge.join(a.id, func() error { return a.cniAdd(ctx) }); err != nil || !a.NAT {
+	connect := a.connect
+	if a.isVM() || a.Capabilities[capBandwidth] != nil {
+		connect = func() error { return a.cniAdd(ctx) }
+	}
+	if err := a.Bridge.join(a.id, connect); err != nil || !a.NAT {
 		return err
 	}
 	return a.namespace().Do(func() error { return initRouter(a.Network.Addresses[0].Addr()) })

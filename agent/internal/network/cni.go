@@ -130,8 +130,7 @@ func (a *attachment) cniAdd(ctx context.Context) error {
 	raw, err := a.cni.AddNetworkList(ctx, list, a.runtimeConf())
 	// host-local has no error code for an exhausted range.
 	if err != nil && a.Bridge != nil && strings.Contains(err.Error(), "no IP addresses available") {
-		return problem.New(problem.Unavailable, "", "bridge %s has no free address in %v", a.Bridge.Name, a.Bridge.Subnets).
-			WithRemedy("stop other allocations, or enlarge agent.network.subnet")
+		return a.Bridge.errFull()
 	} else if err != nil {
 		return fmt.Errorf("CNI network %q: %w", list.Name, err)
 	}

@@ -74,10 +74,15 @@ func (h *Hook) saveUser(p *publication) error {
 				return err
 			}
 		}
-		if err := b.saveUser(p.a.id, u); err != nil {
+		before, err := b.users()
+		if err = errors.Join(err, b.saveUser(p.a.id, u)); err != nil {
 			return err
 		}
-		_, err := b.syncRules()
+		// An allocation without ports needs no iptables rules of its own, and running iptables delays its start.
+		if !p.applied && !u.VM && len(u.Mappings) == 0 && slices.ContainsFunc(before, func(o bridgeUser) bool { return len(o.Addresses) > 0 }) {
+			return h.confinement.apply(b)
+		}
+		_, err = b.syncRules()
 		return err
 	})
 }

@@ -92,9 +92,11 @@ func (t tunnel) device(own *berthv1.GangMember) (netlink.Link, error) {
 	if err = errors.Join(localErr, err); err != nil {
 		return nil, err
 	}
-	link := &netlink.Vxlan{LinkAttrs: netlink.NewLinkAttrs(), VxlanId: t.id, Port: int(endpoint.Port()), SrcAddr: local.Addr().AsSlice(), UDPCSum: true}
-	link.Name, link.HardwareAddr, link.MTU = tunnelDevice, own.GetMac(), uplink.Attrs().MTU-tunnelOverhead
-	if err := netlink.LinkAdd(link); err != nil && !errors.Is(err, unix.EEXIST) {
+	if err := t.add(own.GetMac(), uplink.Attrs().MTU-tunnelOverhead, netip.AddrPortFrom(local.Addr(), endpoint.Port())); err != nil && !errors.Is(err, unix.EEXIST) {
+		return nil, err
+	}
+	link, err := netlink.LinkByName(tunnelDevice)
+	if err != nil {
 		return nil, err
 	}
 	// Only frames for the member's MAC address may reach its sockets; see nodenet.GangMAC.
@@ -102,6 +104,33 @@ func (t tunnel) device(own *berthv1.GangMember) (netlink.Link, error) {
 	address := &netlink.Addr{IPNet: &net.IPNet{IP: net.ParseIP(own.GetAddress()), Mask: net.CIDRMask(nodenet.GangSubnet.Bits(), 32)}}
 	return link, errors.Join(os.WriteFile("/proc/sys/net/ipv4/conf/"+tunnelDevice+"/drop_unicast_in_l2_multicast", []byte("1"), 0),
 		netlink.AddrReplace(link, address), netlink.LinkSetARPOff(link), netlink.LinkSetUp(link))
+}
+
+// add creates the device. Its packets have no UDP checksum, because NAT corrupts that while the inner one is
+// offloaded. netlink.Vxlan cannot turn it off.
+func (t tunnel) add(mac []byte, mtu int, local netip.AddrPort) error {
+	request := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_CREATE|unix.NLM_F_EXCL|unix.NLM_F_ACK)
+	request.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
+	request.AddData(nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(tunnelDevice)))
+	request.AddData(nl.NewRtAttr(unix.IFLA_ADDRESS, mac))
+	request.AddData(nl.NewRtAttr(unix.IFLA_MTU, nl.Uint32Attr(uint32(mtu))))
+	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
+	info.AddRtAttr(nl.IFLA_INFO_KIND, nl.NonZeroTerminated("vxlan"))
+	data := info.AddRtAttr(nl.IFLA_INFO_DATA, nil)
+	data.AddRtAttr(nl.IFLA_VXLAN_ID, nl.Uint32Attr(uint32(t.id)))
+	data.AddRtAttr(nl.IFLA_VXLAN_PORT, binary.BigEndian.AppendUint16(nil, local.Port()))
+	data.AddRtAttr(nl.IFLA_VXLAN_LEARNING, []byte{0})
+	if local.Addr().Is4() {
+		data.AddRtAttr(nl.IFLA_VXLAN_LOCAL, local.Addr().AsSlice())
+		data.AddRtAttr(nl.IFLA_VXLAN_UDP_CSUM, []byte{0})
+	} else {
+		data.AddRtAttr(nl.IFLA_VXLAN_LOCAL6, local.Addr().AsSlice())
+		data.AddRtAttr(nl.IFLA_VXLAN_UDP_ZERO_CSUM6_TX, []byte{1})
+		data.AddRtAttr(nl.IFLA_VXLAN_UDP_ZERO_CSUM6_RX, []byte{1})
+	}
+	request.AddData(info)
+	_, err := request.Execute(unix.NETLINK_ROUTE, 0)
+	return err
 }
 
 // addPeer adds a member's MAC address, and the endpoint to which its frames are sent.
