@@ -186,13 +186,13 @@ c=$(project c)
 BERTH_TOKEN=$c try c <<'END'
 exec|||confined
 exec|attach "default" {}||confined
-exec|mode = "bridge"||confined
+exec|mode = "bridge"||outside its network
 exec|mode = "none"||offline
 exec|mode = "host"||does not allow the network mode
 exec|mode = "cni/lan"||does not allow the network mode
 container|||confined
 container|attach "default" {}||confined
-container|mode = "bridge"||confined
+container|mode = "bridge"||outside its network
 container|mode = "none"||offline
 container|mode = "host"||host
 container|mode = "cni/lan"||does not allow the network mode

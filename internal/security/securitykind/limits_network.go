@@ -56,26 +56,6 @@ func choosesMode(g *berthv1.Group) bool {
 	return g.GetNetwork().GetMode() != "" || len(g.GetNetwork().GetAttachments()) > 0
 }
 
-// StayOnNetwork returns a job as it was sent, without the mode "bridge" in the groups that may not leave the default
-// network, so that they join it. Examples and converted files state that mode. It does not modify its arguments.
-func (r NetworkRights) StayOnNetwork(sent, stored *berthv1.Job) (_ *berthv1.Job, warnings []string) {
-	if r.DefaultNetwork == "" {
-		return sent, nil
-	}
-	job := proto.CloneOf(sent)
-	for _, g := range job.GetGroups() {
-		if g.GetNetwork().GetMode() == berthv1.NetworkBridge && !slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasNetworkStack) &&
-			r.leavesNetwork(g, stored.GroupNamed(g.GetName())) {
-			g.Network.Mode = ""
-			warnings = append(warnings, fmt.Sprintf(`group %q joins network %q, because the namespace's limits do not grant the mode "bridge"`, g.GetName(), r.DefaultNetwork))
-		}
-	}
-	if len(warnings) == 0 {
-		return sent, nil
-	}
-	return job, warnings
-}
-
 // DefaultModes returns a job as it was sent, in which a confined caller's groups without a mode are on the bridge. A
 // stored group stays in the host's network while the caller may use that. It does not modify its arguments.
 func (r NetworkRights) DefaultModes(sent, stored *berthv1.Job) *berthv1.Job {

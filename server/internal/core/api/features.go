@@ -20,10 +20,7 @@ func (a *API) acceptJob(ctx context.Context, sent *berthv1.Job) (_ *berthv1.Job,
 	var stored *berthv1.Job
 	if rpc.PermissionsOf(ctx).Allows(acl.Read, namespace) { // any caller may validate a job
 		stored = view.Job(namespace, sent.GetName())
-		var joined []string
-		completed, warnings = rights.StayOnNetwork(sent, stored)
-		completed, joined = workloadkind.CompleteJob(workloadkind.DefaultsOf(view.Resource, namespace), completed, stored)
-		warnings = append(warnings, joined...)
+		completed, warnings = workloadkind.CompleteJob(workloadkind.DefaultsOf(view.Resource, namespace), sent, stored)
 	}
 	job, err := canonical(rights.DefaultModes(completed, stored))
 	if err == nil {

@@ -219,7 +219,7 @@ func TestWorkloadsGetProjectDefaults(t *testing.T) {
 	c.submit("shop", "web", ports, 200, `"unchanged":true`)
 	c.submit("shop", "host", `"network": {"mode": "host"},`, 403, "does not allow the network mode")
 	c.submit("shop", "local", `"network": {"ports": [{"name": "a", "host_address": "127.0.0.1"}]},`, 400, "joins the default network")
-	check(c.submit("shop", "copied", `"network": {"mode": "bridge"},`, 200, "do not grant the mode"))
+	c.submit("shop", "bridged", `"network": {"mode": "bridge"},`, 403, "outside its network")
 	c.put("operator", "limits/shop", `"network_modes": ["bridge"]`, 200, "")
 	if g := c.submit("shop", "bridged", `"network": {"mode": "bridge"},`, 200, "").GetGroups()[0]; g.NetworkMode() != berthv1.NetworkBridge || !g.GetEnforceEgress() {
 		t.Errorf("got %v", g.GetNetwork())
