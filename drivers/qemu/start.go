@@ -103,7 +103,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := d.setUpHost(t, c, r, group); err != nil {
 		return nil, err
 	}
-	if err := d.startTPM(ctx, t, c, group, *r.User); err != nil {
+	if err := d.startTPM(ctx, t, c, group, *r.User, from == nil); err != nil {
 		return nil, err
 	}
 	if err := d.startVirtiofs(ctx, t, r.Machine, group, *r.User); err != nil {

@@ -22,14 +22,19 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// startTPM starts swtpm in the VM's cgroup. swtpm exits when QEMU disconnects.
-func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, group *cgroup.Group, user hostUser) (err error) {
+// startTPM starts swtpm in the VM's cgroup. swtpm exits when QEMU disconnects. boots is false if the state comes
+// with a migration or with saved memory, in which case swtpm replaces the files instead of reading them.
+func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, group *cgroup.Group, user hostUser, boots bool) (err error) {
 	if !c.GetTpm() {
 		return nil
 	}
 	dir := stateDir(t.Dirs.State)
 	state := filepath.Join(homeDir(t), tpmDir)
-	opened, err := shareTPMState(state)
+	owner := -1 // on shared storage, the source of a migration still needs the files
+	if boots {
+		owner = int(user.UID)
+	}
+	opened, err := shareTPMState(state, owner)
 	if err != nil {
 		return unavailable("preparing the TPM state directory", err)
 	}
@@ -68,8 +73,9 @@ const tpmLock = ".lock"
 
 // shareTPMState opens the directory of the TPM's state for swtpm, which replaces the files in it. Its modes admit any
 // user, because both sides of a migration on shared storage use it at once, under different IDs. Only root can enter its
-// parent, so the descriptor is the only way in.
-func shareTPMState(dir string) (*os.File, error) {
+// parent, so the descriptor is the only way in. The files get an owner unless that is -1, because swtpm changes the mode of
+// every file that it reads.
+func shareTPMState(dir string, owner int) (*os.File, error) {
 	if err := cmp.Or(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o777)); err != nil {
 		return nil, err
 	}
@@ -90,7 +96,7 @@ func shareTPMState(dir string) (*os.File, error) {
 		}
 		f, err := openRegular(filepath.Join(dir, name), flag)
 		if err == nil {
-			err = errors.Join(f.Chmod(0o666), f.Close())
+			err = errors.Join(f.Chmod(0o666), f.Chown(owner, -1), f.Close())
 		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) { // the other side of a migration renames files
 			return nil, err

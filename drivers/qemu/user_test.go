@@ -107,6 +107,22 @@ func TestEachVMHasItsOwnUser(t *testing.T) {
 	}
 }
 
+// An earlier release, a revert and a restore all leave the state to root.
+func TestTPMLoadsStateThatRootOwns(t *testing.T) {
+	f := setUp(t)
+	first, second := f.vmWithTPM(), f.vmWithTPM()
+	f.start(first)
+	keys, err := os.ReadFile(filepath.Join(diskDir(first), "tpm", "tpm2-00.permall"))
+	dir := filepath.Join(diskDir(second), "tpm")
+	f.must(errors.Join(err, os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "tpm2-00.permall"), keys, 0o600)))
+	if users := f.usersOf(f.start(second).PID); users["swtpm"] == 0 {
+		t.Errorf("the VM has the users %v", users)
+	}
+	if log := stateDir(second.Dirs.State).logTail(); strings.Contains(log, "swtpm") || strings.Contains(log, "TPM") {
+		t.Errorf("the TPM has failed: %s", log)
+	}
+}
+
 // The agent reads swtpm's files as root, into snapshots and backups.
 func TestLinkInTPMStateIsNotFollowed(t *testing.T) {
 	f := setUp(t)

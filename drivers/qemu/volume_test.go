@@ -135,6 +135,7 @@ func TestVolumeMove(t *testing.T) {
 	f.must(f.d.MirrorVolume(f.ctx(), task.ID, to))
 	f.writeAsGuest(task, "data", 1<<20, 3)
 	f.wantPatterns(to, map[int]int{1 << 20: 3})
+	f.restartAgent()
 	f.must(f.d.Recover(f.ctx(), task, h))
 	f.must(f.d.SwitchVolume(f.ctx(), task.ID, to))
 	f.must(f.d.SwitchVolume(f.ctx(), task.ID, to))

@@ -54,8 +54,14 @@ func (s *Stage) bindfs(ctx context.Context, source string, attr unix.MountAttr) 
 	// Other nodes write the volume too, so attributes are not cached, and locks reach the file server.
 	cmd := exec.Command("bindfs", "-f", "--uid-offset="+offset, "--gid-offset="+offset, "--multithreaded", "--enable-lock-forwarding",
 		"-o", strings.Join(append(locked, "attr_timeout=0"), ","), source, target)
-	if err := s.serve(ctx, cmd, target); err != nil || file == "" {
-		return target, err
+	if err := s.serve(ctx, cmd, target); err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(target); err != nil { // some versions mount, and then refuse IDs from 2^31 on
+		return "", fmt.Errorf("bindfs cannot shift the owners by %s: %w", offset, err)
+	}
+	if file == "" {
+		return target, nil
 	}
 	return s.clone(filepath.Join(target, file), unix.MountAttr{Propagation: unix.MS_PRIVATE}) // the runtime would follow a link
 }
