@@ -86,8 +86,19 @@ func CompleteLimits(own, base *berthv1.Limits) *berthv1.Limits {
 	return limits
 }
 
+// inheritLimits keeps the stored bounds that a write omits. It does not keep a grant of the node's users or networks,
+// because deleting that line from a file must revoke it.
 func inheritLimits(next, stored proto.Message) proto.Message {
-	return CompleteLimits(next.(*berthv1.Limits), stored.(*berthv1.Limits))
+	kept := proto.CloneOf(stored.(*berthv1.Limits))
+	for _, grant := range []**bool{&kept.HostUsers, &kept.HostNetwork} {
+		if *grant != nil && **grant {
+			*grant = nil
+		}
+	}
+	if len(kept.GetNetworkModes()) > 0 {
+		kept.NetworkModes = []string{"none"} // the defaults may grant more
+	}
+	return CompleteLimits(next.(*berthv1.Limits), kept)
 }
 
 // LimitsFor returns the limits that apply in a namespace to a tenant or to an operator, or nil.
