@@ -89,9 +89,7 @@ func TestNVML(t *testing.T) {
 		}
 		contains(t, devicetest.Paths(setup("container", "a")), "channel1")
 		contains(t, devicetest.Paths(setup("container", "b")), "channel2")
-		if paths := devicetest.Paths(setup("container", "unassigned")); strings.Contains(paths, "channel") {
-			t.Errorf("a namespace that the servers gave no channel got %s", paths)
-		}
+		contains(t, devicetest.Paths(setup("container", "unassigned")), "channel0")
 		p.cfg.IMEXChannels = map[string]int{"a": 3}
 		contains(t, devicetest.Paths(setup("container", "a")), "channel3")
 		if paths := devicetest.Paths(setup("container", "b")); strings.Contains(paths, "channel") {

@@ -1,6 +1,7 @@
 package nvidia
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,8 +67,9 @@ func (p *Provider) Prepare(ctx context.Context, r *device.Request) (*cdi.Contain
 func (p *Provider) addIMEXChannel(ctx context.Context, edits *cdi.ContainerEdits, r *device.Request) {
 	const dir = "/dev/nvidia-caps-imex-channels"
 	channel, assigned := p.cfg.IMEXChannels[r.Namespace]
-	if len(p.cfg.IMEXChannels) == 0 && r.IMEXChannel != nil {
-		channel, assigned = int(*r.IMEXChannel), exists(filepath.Join(p.cfg.DriverRoot, dir, "channel0")) // otherwise the host does not use IMEX
+	if len(p.cfg.IMEXChannels) == 0 {
+		// Below feature level 5 the servers assign none, and a gang's members on older agents use channel 0.
+		channel, assigned = int(*cmp.Or(r.IMEXChannel, new(uint32))), exists(filepath.Join(p.cfg.DriverRoot, dir, "channel0")) // otherwise the host does not use IMEX
 	}
 	if assigned {
 		p.addFile(ctx, edits, fmt.Sprintf("%s/channel%d", dir, channel), "-i", fmt.Sprintf("%d:1", channel))
