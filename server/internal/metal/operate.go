@@ -102,6 +102,10 @@ func (c *change) reinstallAction(*berthv1.OperateMachineRequest) error {
 	if a := c.alloc(); a == nil || !a.Wanted() {
 		return problem.New(problem.Conflict, "machine", "machine %s runs no job", c.m.GetName()).WithRemedy(`run a job with driver "metal"`)
 	}
+	if c.holdsForeignData() {
+		return problem.New(problem.Conflict, "machine", "the disks of machine %s may hold the data of another namespace", c.m.GetName()).
+			WithRemedy("erase them first with berth machine retry %s", c.m.GetName())
+	}
 	c.m.Restored = false
 	c.deploy(byOperator)
 	if failure := c.m.GetQuarantine(); failure != nil {
@@ -120,6 +124,8 @@ func (c *change) unrescueAction(*berthv1.OperateMachineRequest) error {
 	switch m := c.m; {
 	case m.GetPhase() != berthv1.Machine_rescue:
 		return problem.New(problem.Conflict, "machine", "machine %s is not in rescue mode", m.GetName())
+	case m.GetAllocId() != "" && c.holdsForeignData():
+		c.run() // it erases the disks first
 	case m.GetAllocId() != "" && m.GetInstallation() == nil:
 		c.deploy("the installation was incomplete")
 	case m.GetAllocId() != "":

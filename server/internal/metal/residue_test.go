@@ -31,6 +31,9 @@ func TestDisksAreErasedBetweenNamespaces(t *testing.T) {
 			f.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: next, Evaluation: evaluation}}})
 			if f.sleep(0); c.then != "" {
 				f.equal(f.machine("m1").GetOperation().GetDisks()[0].GetAction(), "secure_erase")
+				if f.operate("m1", &berthv1.OperateMachineRequest{Action: "reinstall"}) == nil {
+					t.Error("a reinstallation skips the erasure")
+				}
 			}
 			f.equal(conductor.work(), c.then+"m1 deploy m1-root")
 		})
