@@ -2307,7 +2307,9 @@ type SnapshotHeader struct {
 	// The cluster's feature level if it is above 1; header version 4.
 	FeatureLevel uint32 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// The highest ID that a Slurm job has had.
-	LastSlurmId   uint64 `protobuf:"varint,5,opt,name=last_slurm_id,json=lastSlurmId,proto3" json:"last_slurm_id,omitempty"`
+	LastSlurmId uint64 `protobuf:"varint,5,opt,name=last_slurm_id,json=lastSlurmId,proto3" json:"last_slurm_id,omitempty"`
+	// The revision of each snapshot that was restored in the history of this state, oldest first.
+	Restores      []uint64 `protobuf:"varint,6,rep,packed,name=restores,proto3" json:"restores,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2375,6 +2377,13 @@ func (x *SnapshotHeader) GetLastSlurmId() uint64 {
 		return x.LastSlurmId
 	}
 	return 0
+}
+
+func (x *SnapshotHeader) GetRestores() []uint64 {
+	if x != nil {
+		return x.Restores
+	}
+	return nil
 }
 
 // SnapshotRecord is one record of a snapshot, length-delimited. Tables follow each
@@ -3277,14 +3286,15 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12#\n" +
-	"\rspec_revision\x18\x04 \x01(\x04R\fspecRevision\"\xae\x01\n" +
+	"\rspec_revision\x18\x04 \x01(\x04R\fspecRevision\"\xca\x01\n" +
 	"\x0eSnapshotHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
 	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\x12\"\n" +
-	"\rlast_slurm_id\x18\x05 \x01(\x04R\vlastSlurmId\"\xaf\x0e\n" +
+	"\rlast_slurm_id\x18\x05 \x01(\x04R\vlastSlurmId\x12\x1a\n" +
+	"\brestores\x18\x06 \x03(\x04R\brestores\"\xaf\x0e\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +

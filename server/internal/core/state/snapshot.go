@@ -28,6 +28,7 @@ func (v *View) records() iter.Seq[*berthv1.SnapshotRecord] {
 	return func(yield func(*berthv1.SnapshotRecord) bool) {
 		ok := yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Header{Header: &berthv1.SnapshotHeader{
 			Version: v.snapshotVersion(), FeatureLevel: v.featureLevel, Revision: v.revision, ClusterId: v.clusterID, LastSlurmId: v.lastSlurmID,
+			Restores: v.restores,
 		}}})
 		for _, s := range registry {
 			if c := s.snapshot; ok && c.save != nil {
@@ -45,6 +46,9 @@ func (v *View) records() iter.Seq[*berthv1.SnapshotRecord] {
 func (v *View) Hash() []byte {
 	sum := &recordHasher{h: sha256.New()}
 	for r := range v.records() {
+		if h := r.GetHeader(); h != nil {
+			h.Restores = nil // they are history, not content, and a server below feature level 5 drops them
+		}
 		sum.add(r)
 	}
 	return sum.h.Sum(nil)

@@ -130,7 +130,7 @@ func (sr *snapshotReader) readHeader() (uint32, error) {
 		return 0, fmt.Errorf("the snapshot needs feature level %d, this server supports %d: use a newer server", level, berthv1.FeatureLevel())
 	}
 	sr.store.live.featureLevel, sr.store.live.lastSlurmID = h.GetFeatureLevel(), h.GetLastSlurmId()
-	sr.store.live.revision, sr.store.live.clusterID = h.GetRevision(), h.GetClusterId()
+	sr.store.live.revision, sr.store.live.clusterID, sr.store.live.restores = h.GetRevision(), h.GetClusterId(), h.GetRestores()
 	sr.sum.addEncoded(data)
 	return h.GetVersion(), nil
 }

@@ -2,6 +2,7 @@ package state
 
 import (
 	"iter"
+	"slices"
 
 	"github.com/tidwall/btree"
 
@@ -12,6 +13,7 @@ import (
 type tables struct {
 	revision     uint64
 	clusterID    string
+	restores     []uint64
 	lastSlurmID  uint64
 	featureLevel uint32 // 0 at the base level
 
@@ -42,6 +44,15 @@ func (t *tables) copy() tables {
 
 // Revision returns the revision of the last change.
 func (t *tables) Revision() uint64 { return t.revision }
+
+// Restores returns the revision of each snapshot that was restored in the history of this state, oldest first. The
+// caller must not modify the result.
+func (t *tables) Restores() []uint64 { return t.restores }
+
+// RecordRestore adds the state's own revision to Restores.
+func (tx *Tx) RecordRestore() {
+	tx.tables.restores = append(slices.Clip(tx.tables.restores), tx.Revision())
+}
 
 // ClusterID returns the cluster's permanent ID. It is empty until the first election.
 func (t *tables) ClusterID() string { return t.clusterID }

@@ -17,9 +17,17 @@ import (
 // Reseal returns the secrets of a user in one state, encrypted with the keyring of another.
 type Reseal func(from, to *state.View, user *berthv1.UserRecord) (*berthv1.Ciphertext, error)
 
-// Continues reports whether the running cluster knows what has happened since a snapshot.
+// Continues reports whether the running cluster knows what has happened since a snapshot. Revisions keep rising over a
+// restore, so they alone do not show that: restoring an older snapshot abandons the history that a newer one belongs to.
 func Continues(live, snapshot *state.View) bool {
-	return live.ClusterID() == snapshot.ClusterID() && live.Revision() >= snapshot.Revision()
+	all, shared := live.Restores(), snapshot.Restores()
+	if live.ClusterID() != snapshot.ClusterID() || len(all) < len(shared) || !slices.Equal(all[:len(shared)], shared) {
+		return false
+	}
+	if len(all) > len(shared) {
+		return snapshot.Revision() <= all[len(shared)]
+	}
+	return snapshot.Revision() <= live.Revision()
 }
 
 // Amend changes the credentials of a snapshot before it replaces the state live, which is empty for a new cluster.
@@ -31,6 +39,7 @@ func Amend(snapshot *state.Store, live *state.View, reseal Reseal, now time.Time
 		} else {
 			disable(tx, old, now)
 		}
+		tx.RecordRestore()
 		// The administrator who restores the snapshot must not be locked out. These tokens prove root on a server's host.
 		for t := range live.Tokens("") {
 			if t.GetCreatedBy() == "host" && t.ActiveAt(now) && old.Token(t.GetId()).GetRevokeTime() == nil {

@@ -140,6 +140,19 @@ func TestUnknownHistoryDisablesCredentials(t *testing.T) {
 	}
 }
 
+func TestUndoingARestoreDeletesNobody(t *testing.T) {
+	addUser := func(tx *state.Tx) { tx.PutUser(&berthv1.UserRecord{User: &berthv1.User{Id: "new", Name: "new"}}) }
+	live := storeOf(saved)
+	restore(t, live, storeOf(saved, addUser))
+	live.Update(10, now, func(*state.Tx) {})
+	if !Continues(live.View(), storeOf(saved).View()) {
+		t.Error("the cluster does not continue the snapshot that it has restored")
+	}
+	if user := restore(t, storeOf(saved, addUser), live).UserRecord("new").GetUser(); !user.GetUnconfirmed() {
+		t.Errorf("the user of the newer snapshot is %v", user)
+	}
+}
+
 func TestSecondRestoreConfirmsNothing(t *testing.T) {
 	live := storeOf(saved)
 	restore(t, live, state.New())
