@@ -46,7 +46,7 @@ func (t *run) between(ctx context.Context, nodes []*berthv1.Node, test func(a, b
 			}
 			l.result = test(l.a, l.b)
 			for _, n := range []*berthv1.Node{nodes[l.a], nodes[l.b]} {
-				if why := untestable(t.Store.View().Node(n.GetId())); why != nil && !l.ok() {
+				if why := interrupted(t.Store.View(), n); why != nil && !l.ok() {
 					l.result = unknown("%s: %s", n.GetName(), why.cause).then("%s", why.remedy)
 				}
 			}

@@ -100,7 +100,7 @@ func (t *run) awaitGuest(ctx context.Context, a *berthv1.Alloc, failure string) 
 	case timed.Err() != nil && ctx.Err() == nil:
 		return failed("%s after %s; its console ends with %q", failure, startTimeout, console[max(0, len(console)-200):])
 	}
-	return err
+	return lostAgent(err)
 }
 
 func (t *run) testContainer(ctx context.Context, n *berthv1.Node) *result {

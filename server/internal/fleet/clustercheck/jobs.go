@@ -176,6 +176,14 @@ func (t *run) awaitRunning(ctx context.Context, job *berthv1.Job, previous strin
 	return running, err
 }
 
+// lostAgent returns the result for an error of a stream to an agent. A broken connection says nothing about the test.
+func lostAgent(err error) error {
+	if problem.Is(err, problem.Unavailable) {
+		return unknown("the connection to the agent was lost: %s", problem.From(err).Reason).then("check that the host and its agent are running")
+	}
+	return err
+}
+
 func preempted(a *berthv1.Alloc) error {
 	if a.GetDesired() == berthv1.Alloc_evict {
 		return skipped("a workload needed the test's capacity")
@@ -233,7 +241,7 @@ func (t *run) probe(ctx context.Context, a *berthv1.Alloc, args ...string) (r pr
 	})
 	switch {
 	case err != nil:
-		return r, err
+		return r, lostAgent(err)
 	case json.Unmarshal(stdout.Bytes(), &r) != nil:
 		return r, failed("the test has ended without a result: %s", cmp.Or(stderr.String(), "it was killed"))
 	case r.Error != "":

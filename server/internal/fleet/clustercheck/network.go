@@ -88,7 +88,7 @@ func (t *run) otherHosts(n *berthv1.Node, joins func(*berthv1.Node) bool) bool {
 }
 
 func noPartner() *result {
-	return unknown("no other host could take part in the test").then("free half a CPU and 512 MiB of memory on an eligible host")
+	return unknown("the test needs two hosts with free capacity").then("free half a CPU and 512 MiB of memory on another eligible host")
 }
 
 func (t *run) startEndpoints(ctx context.Context, hosts []*berthv1.Node, tenant bool) (all []*endpoint) {

@@ -104,7 +104,7 @@ func (t *run) record(ctx context.Context, row rowID, n *berthv1.Node, r *result)
 	if r == nil || ctx.Err() != nil {
 		return
 	}
-	if why := untestable(t.Store.View().Node(n.GetId())); why != nil && r.outcome == berthv1.CheckResult_failed {
+	if why := interrupted(t.Store.View(), n); why != nil && r.outcome != berthv1.CheckResult_ok {
 		r = why
 	}
 	t.report.add(row, n.GetName(), r)
@@ -189,6 +189,15 @@ func untestable(n *berthv1.Node) *result {
 		return unknown("the node is being drained").then("wait until the drain is complete")
 	}
 	return nil
+}
+
+// interrupted returns what has kept a node from its tests since it was selected, or nil.
+func interrupted(view *state.View, selected *berthv1.Node) *result {
+	n := view.Node(selected.GetId())
+	if why := untestable(n); why != nil || n.GetBootId() == selected.GetBootId() {
+		return why
+	}
+	return unknown("the host has rebooted during the check").then("if that was not intended, see berth node crashes")
 }
 
 // testHost follows a host's other tests. A host that has skipped them all has not shown that it works.

@@ -55,6 +55,17 @@ func TestHostThatSkipsEverythingIsNotHealthy(t *testing.T) {
 	}
 }
 
+func TestRebootInterruptsTheTests(t *testing.T) {
+	store, n := state.New(), &berthv1.Node{Id: "1", Status: berthv1.Node_ready, FeatureLevel: berthv1.FeatureLevel(), BootId: "second"}
+	store.Update(1, time.Now(), func(tx *state.Tx) { tx.PutNode(n) })
+	if why := interrupted(store.View(), n); why != nil {
+		t.Errorf("a host that has kept running: %v", why)
+	}
+	if why := interrupted(store.View(), &berthv1.Node{Id: "1", BootId: "first"}); why == nil || why.outcome != berthv1.CheckResult_unknown {
+		t.Errorf("a host that has rebooted: %v", why)
+	}
+}
+
 func TestPartnersComeFromTheSamePoolFirst(t *testing.T) {
 	node := func(name, pool string) *berthv1.Node { return &berthv1.Node{Name: name, Pool: pool} }
 	r := &run{peers: []*berthv1.Node{node("a", "web"), node("b", "web"), node("c", "gpu"), node("unsuitable", "gpu")}}
