@@ -118,8 +118,8 @@ func TestTPMLoadsStateThatRootOwns(t *testing.T) {
 	if users := f.usersOf(f.start(second).PID); users["swtpm"] == 0 {
 		t.Errorf("the VM has the users %v", users)
 	}
-	if log := stateDir(second.Dirs.State).logTail(); strings.Contains(log, "swtpm") || strings.Contains(log, "TPM") {
-		t.Errorf("the TPM has failed: %s", log)
+	if log, err := os.ReadFile(filepath.Join(second.Dirs.State, "qemu.log")); err != nil || strings.Contains(strings.ToLower(string(log)), "tpm") {
+		t.Errorf("the TPM has failed: %s, %v", log, err)
 	}
 }
 
