@@ -89,7 +89,7 @@ func TestImageDefaults(t *testing.T) {
 	h := start(t, d, task)
 	expect(t, d, task, map[string]string{
 		"echo $A $B $DIR $HOME $PWD $(id -u) $(id -G) $(cat /run/app/keep)": "image job /local/x /home/app /srv 70 71 44 72 kept",
-		"grep -E 'CapEff|CapBnd|NoNewPrivs|Seccomp:' /proc/1/status":        "CapEff: 0000000000000000 CapBnd: 00000000a80425fb NoNewPrivs: 0 Seccomp: 2",
+		"grep -E 'CapEff|CapBnd|NoNewPrivs|Seccomp:' /proc/1/status":        "CapEff: 0000000000000000 CapBnd: 00000000a80405fb NoNewPrivs: 0 Seccomp: 2", // no NET_RAW on the host's network
 		"sleep 1000 & echo detached":                                        "detached",
 	})
 	for signal, code := range map[string]int{"": 3, "SIGTERM": 15} {

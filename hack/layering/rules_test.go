@@ -59,7 +59,7 @@ var rules = []rule{
 		why: "the client and the small libraries depend only on the schema"},
 	{from: []string{"scheduler/topology"}, forbid: []string{"module", "lib:"},
 		why: "topology is plain values that the scheduler, the FSM and the agent share"},
-	{from: []string{"scheduler"}, forbid: []string{"module"}, except: append([]string{"internal/security", "internal/lib/bytesize"}, schema...),
+	{from: []string{"scheduler"}, forbid: []string{"module"}, except: append([]string{"internal/security", "internal/lib/bytesize", "internal/lib/textenc"}, schema...),
 		why: "the scheduler is used by the servers, dry runs and simulations"},
 	{from: []string{"jobspec"}, forbid: []string{"module"}, except: append([]string{"internal"}, schema...),
 		why: "parsing a spec must not depend on a cluster"},

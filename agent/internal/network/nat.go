@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/network/nodenet"
 )
 
@@ -26,8 +27,11 @@ func (h *Hook) routesVM(t *hook.Task) bool {
 	if !t.Group.BehindNAT() || t.Resolved.Stopped {
 		return false
 	}
+	if enforced := t.Group.GetEnforceEgress(); enforced || !t.Driver.Has(drivers.CapNetwork) {
+		return enforced // Setup refuses it if its driver cannot join the router's namespace
+	}
 	err := h.bridgeProblem()
-	if err == nil || t.Group.GetEnforceEgress() {
+	if err == nil {
 		return true
 	}
 	t.Event("user-mode network", "the guest can reach the node's loopback address, because the bridge is unavailable: "+err.Error())
