@@ -41,6 +41,9 @@ type attachment struct {
 	Bridge *bridge `json:"bridge,omitempty"`
 	// NAT is set if the namespace is a VM's router.
 	NAT bool `json:"nat,omitempty"`
+	// Separated is set if the bridge has separated the allocation from other namespaces since it was attached.
+	// Agents up to feature level 4 did not.
+	Separated bool `json:"separated,omitempty"`
 	// Tenant is set in tenant mode.
 	Tenant *tenantRecord `json:"tenant,omitempty"`
 	// CNI and Capabilities are the inputs of ADD, which DEL needs again.

@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"regexp"
 
+	"github.com/berthd/berth/agent/internal/network/isolation"
+	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/internal/engine/netfilter"
 	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/problem"
@@ -95,6 +97,9 @@ func (h *Hook) probeFirewall() error {
 		return nil
 	}
 	err := netfilter.Probe(context.Background())
+	if err == nil {
+		err = netns.Temporary(isolation.Probe)
+	}
 	if h.firewallWorks.Store(err == nil); !problem.Is(err, problem.Unsupported) {
 		return nil // unknown is not failed
 	}

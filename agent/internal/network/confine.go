@@ -35,11 +35,13 @@ type identity struct {
 	Port     string           `json:"port,omitempty"`
 	MAC      net.HardwareAddr `json:"mac,omitempty"`
 	Confined bool             `json:"confined,omitempty"`
+	Exempt   bool             `json:"exempt,omitempty"`
 }
 
 // identify returns the identity of an allocation on the bridge.
 func identify(t *hook.Task, a *attachment) (identity, error) {
 	id := identity{Scope: tenancy.Scope(t.Assigned.GetNamespace(), t.Job.GetNamespaceId()), Confined: t.Group.GetEnforceEgress()}
+	id.Exempt = !a.Separated && !id.Confined
 	if a.isVM() {
 		id.Port = nodenet.TapPrefix(t.Resolved.ID)
 		return id, nil
@@ -67,7 +69,7 @@ func (b *bridge) isolate(users []bridgeUser) (int, error) {
 	for _, u := range users {
 		if len(u.Addresses) > 0 {
 			spec.Members = append(spec.Members, isolation.Member{
-				Scope: u.Scope, Addresses: u.Addresses, Port: u.Port, Guest: u.VM, MAC: u.MAC, Confined: u.Confined, Private: u.Private,
+				Scope: u.Scope, Addresses: u.Addresses, Port: u.Port, Guest: u.VM, MAC: u.MAC, Confined: u.Confined, Exempt: u.Exempt, Private: u.Private,
 			})
 		}
 	}

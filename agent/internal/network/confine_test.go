@@ -2,14 +2,18 @@ package network
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/google/nftables"
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/core/resources"
@@ -173,5 +177,84 @@ func TestSourceChecks(t *testing.T) {
 		}
 		h.serve(victim, ":80")
 		h.reachable("", "10.212.0.2:80", "[fd00:b::2]:80")
+	})
+}
+
+func TestUpgradeKeepsTrafficBetweenNamespaces(t *testing.T) {
+	onHost(t, Config{}, func(h *host) {
+		h.sh("for f in /proc/sys/net/bridge/bridge-nf-call-ip*; do [ ! -e $f ] || echo 0 >$f; done")
+		var old []netns.Namespace
+		for _, namespace := range []string{"a", "b"} {
+			task := h.task(mode("bridge"))
+			task.Assigned.Namespace = namespace
+			old = append(old, h.setup(task))
+			h.serve(old[len(old)-1], ":80")
+			a, err := h.hook.load(&task.Alloc)
+			h.check(err)
+			a.Separated = false // as the last release stored it
+			h.check(errors.Join(a.save(), a.Bridge.saveUser(task.ID, bridgeUser{Addresses: a.addresses()})))
+		}
+		h.restart()
+		h.usePolicy()
+		for _, task := range h.tasks {
+			h.check(h.hook.Recover(h.Context(), task))
+		}
+		h.reachable(old[0], "10.212.0.3:80")
+
+		h.Log("a new allocation is separated from the old ones of other namespaces, in both directions")
+		added := h.setup(h.confined("a", ""))
+		h.serve(added, ":80")
+		h.reachable(old[0], "10.212.0.3:80")
+		h.unreachable(old[1], old[0], "10.212.0.4:80")
+		h.unreachable(added, old[0], "10.212.0.3:80")
+
+		h.Log("so is an old one that gets enforce_egress")
+		h.tasks[0].Group.EnforceEgress = true
+		_, err := h.hook.Update(h.Context(), h.tasks[0])
+		h.check(err)
+		h.unreachable(old[1], added, "10.212.0.2:80")
+	})
+}
+
+func TestProbeLeavesNoTables(t *testing.T) {
+	onHost(t, Config{}, func(h *host) {
+		h.want(h.hook.Attributes()["network.bridge"], "ready")
+		tables, err := new(nftables.Conn).ListTables()
+		h.check(err)
+		if !h.hook.firewallWorks.Load() || slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == "berth-probe" }) {
+			h.Errorf("the probe's result is %v, and the node has the tables %v", h.hook.firewallWorks.Load(), tables)
+		}
+	})
+}
+
+func TestNATIsRepairedWhileIsolationFails(t *testing.T) {
+	onHost(t, Config{}, func(h *host) {
+		h.serve(h.setup(h.task(mode("bridge"), httpPort)), ":80")
+		// The kernel lets only the socket that created this table change it.
+		const ownerFlag = 2
+		c, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+		h.check(err)
+		defer c.Close()
+		tables := &nftables.Conn{}
+		tables.DelTable(&nftables.Table{Family: nftables.TableFamilyBridge, Name: "berth-berth0"})
+		h.check(tables.Flush())
+		attributes, err := netlink.MarshalAttributes([]netlink.Attribute{
+			{Type: unix.NFTA_TABLE_NAME, Data: []byte("berth-berth0\x00")}, {Type: unix.NFTA_TABLE_FLAGS, Data: []byte{0, 0, 0, ownerFlag}},
+		})
+		h.check(err)
+		message := func(kind netlink.HeaderType, data ...byte) netlink.Message {
+			return netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request}, Data: data}
+		}
+		_, err = c.SendMessages([]netlink.Message{
+			message(unix.NFNL_MSG_BATCH_BEGIN, 0, 0, 0, unix.NFNL_SUBSYS_NFTABLES),
+			message(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWTABLE, append([]byte{unix.NFPROTO_BRIDGE, 0, 0, 0}, attributes...)...),
+			message(unix.NFNL_MSG_BATCH_END, 0, 0, 0, unix.NFNL_SUBSYS_NFTABLES),
+		})
+		h.check(err)
+		h.sh("iptables -t nat -F")
+		if _, err := h.hook.Repair(netnstest.Address); err == nil {
+			h.Error("the repair did not report the table")
+		}
+		h.reachable(outside, "192.0.2.10:25000")
 	})
 }

@@ -2,6 +2,7 @@ package network
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -154,10 +155,17 @@ func (b *bridge) syncRules() (changed int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	// The isolation comes first, so that no packet is forwarded without it.
-	if changed, err = b.isolate(users); err != nil {
+	// The isolation comes first, so that no packet of a confined user is forwarded without it.
+	changed, err = b.isolate(users)
+	if err != nil && slices.ContainsFunc(users, func(u bridgeUser) bool { return u.Confined }) {
 		return changed, err
 	}
+	forwarding, forwardingErr := b.syncForwarding(users)
+	return changed + forwarding, errors.Join(err, forwardingErr)
+}
+
+// syncForwarding is the part of syncRules for iptables and the sysctls.
+func (b *bridge) syncForwarding(users []bridgeUser) (changed int, _ error) {
 	for _, subnet := range b.Subnets {
 		c, err := firewallOf(subnet.Addr()).sync(b.Name, b.rules(subnet, users))
 		if err != nil {

@@ -54,7 +54,7 @@ func (h *Hook) plan(t *hook.Task) (*attachment, error) {
 		return a, nil
 	}
 	if mode == berthv1.NetworkBridge {
-		a.Bridge = &h.bridge
+		a.Bridge, a.Separated = &h.bridge, true
 		if a.isVM() {
 			if err := h.confinement.checkNameServers(t, a); err != nil {
 				return nil, err

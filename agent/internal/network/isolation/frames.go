@@ -28,10 +28,14 @@ var (
 
 func confined(m Member) bool { return m.Confined }
 
+func exempt(m Member) bool { return m.Exempt }
+
+func needsRules(m Member) bool { return m.Confined || m.Scope != "" && !m.Exempt }
+
 // frames returns the table that filters the bridge's frames.
 func (b Bridge) frames() *table {
 	t := b.newTable(nftables.TableFamilyBridge)
-	if len(b.Members) == 0 {
+	if !slices.ContainsFunc(b.Members, needsRules) {
 		return t
 	}
 	in := t.addHook("prerouting", nftables.ChainHookPrerouting, beforeNAT)
@@ -48,6 +52,10 @@ func (b Bridge) frames() *table {
 		in.add(f.match(), all.has(f.source), all.has(f.destination), jump(between))
 		for _, scope := range scopes {
 			between.add(scope.has(f.source), scope.has(f.destination), back)
+		}
+		if slices.ContainsFunc(b.Members, exempt) {
+			old := t.addAddresses("exempt", f, b.Members, exempt)
+			between.add(old.has(f.source), old.has(f.destination), back)
 		}
 		between.add(drop)
 	}

@@ -39,6 +39,9 @@ type Member struct {
 	MAC net.HardwareAddr
 	// Confined subjects the member to the source checks and to the policy.
 	Confined bool
+	// Exempt is set for a member that was attached before the bridge separated namespaces, and is not Confined.
+	// Such members still reach each other.
+	Exempt bool
 	// Private are its ports that are mapped only on the node's loopback address.
 	Private []berthv1.PortRange
 }

@@ -56,6 +56,16 @@ func (n Namespace) Create() error {
 	})
 }
 
+// Temporary runs f in a new, empty namespace that is not pinned.
+func Temporary(f func() error) error {
+	return onThread(func() error {
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			return fmt.Errorf("creating a network namespace: %w", err)
+		}
+		return f()
+	})
+}
+
 // Remove unpins the namespace, if it exists. The kernel destroys it when its last process and
 // socket are gone.
 func (n Namespace) Remove() error {
