@@ -76,10 +76,13 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 			env[name] = value
 		}
 	}
-	if err != nil || !tunneled(roster) {
+	if err != nil {
 		return hook.Result{Env: env}, err
 	}
-	h.followMembers(t)
+	h.followMembers(t) // a gang of an earlier release gets its tunnel when its last member is replaced
+	if !tunneled(roster) {
+		return hook.Result{Env: env}, nil
+	}
 	hosts, err := nameMembers(t, roster)
 	return hook.Result{Env: env, DefaultEnv: tunnelEnv, Mounts: []drivers.Mount{hosts}}, errors.Join(err, h.tunnelOf(t).connect(roster))
 }
