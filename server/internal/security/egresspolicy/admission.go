@@ -45,7 +45,7 @@ func checkPorts(view *state.View, job *berthv1.Job) error {
 	}
 	policy := outbound.Policy(view, true)
 	for _, g := range job.GetGroups() {
-		if mode := g.NetworkMode(); mode == "host" || mode == "tenant" { // the first needs a grant, and the second uses no port of the node
+		if g.UsesHostNetwork() || g.NetworkMode() == berthv1.NetworkTenant { // the first needs a grant, and the second uses no port of the node
 			continue
 		}
 		for _, p := range g.GetNetwork().GetPorts() {

@@ -36,7 +36,7 @@ func Feature(h *feature.Host) feature.Feature {
 		Loops:  map[string]func(context.Context){"egress-policy": func(ctx context.Context) { run(ctx, h) }},
 		Admission: []feature.Step{
 			{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch, Run: markTenant},
-			{Phase: feature.Limit, On: feature.OpSubmit, Run: feature.Refusing(checkPorts)},
+			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert, Run: feature.Refusing(checkPorts)},
 		},
 	}
 }

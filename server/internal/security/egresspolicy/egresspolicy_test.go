@@ -126,5 +126,14 @@ func TestPortsThatWouldReachTheNode(t *testing.T) {
 		if err := checkPorts(view, job); (err == nil) != c.want {
 			t.Errorf("%s: %v", name, err)
 		}
+		g := job.GetGroups()[0]
+		g.Network.Mode, g.Tasks = berthv1.NetworkHost, []*berthv1.Task{{Driver: "qemu"}}
+		if err := checkPorts(view, job); (err == nil) != c.want {
+			t.Errorf("%s, for a VM behind NAT: %v", name, err)
+		}
+		g.Tasks[0].Driver = "exec"
+		if err := checkPorts(view, job); err != nil {
+			t.Errorf("%s, in the host's network: %v", name, err)
+		}
 	}
 }
