@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"slices"
+
 	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -69,10 +71,21 @@ func (d *Dispatcher) checkDowngrade(node *berthv1.Node) error {
 			continue
 		}
 		job := d.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())
-		if need := tenancy.GroupRequirement(job, job.GroupNamed(alloc.GetGroup())); need.Level > level {
+		if need := requirementOf(job, alloc); need.Level > level {
 			return problem.New(problem.Unsupported, "", "job %q on node %s uses %s, which needs feature level %d, but the agent supports level %d",
 				row.Job(), node.GetName(), need.Feature, need.Level, level).WithRemedy("upgrade the agent, or stop the job")
 		}
 	}
 	return nil
+}
+
+// requirementOf returns the feature level that an agent needs to keep running an allocation. A gang's member that
+// was placed without a tunnel needs none. The job's other requirements are within state.MinFeatureLevel.
+func requirementOf(job *berthv1.Job, alloc *berthv1.Alloc) berthv1.Requirement {
+	g := job.GroupNamed(alloc.GetGroup())
+	isTunnel := func(p *berthv1.PortGrant) bool { return p.GetName() == berthv1.TunnelPort }
+	if job.TunnelsGang(g) && !slices.ContainsFunc(alloc.GetAssignment().GetPorts(), isTunnel) {
+		return berthv1.RequirementOf(g)
+	}
+	return tenancy.GroupRequirement(job, g)
 }
