@@ -65,9 +65,13 @@ func (a *API) AdmitScheduledRun(ctx context.Context, child *berthv1.Job) (*berth
 	return a.features.Image.AdmitScheduledRun(ctx, child)
 }
 
-// AdmitRevert applies image policies to the job version of an automatic revert. It never blocks, and
+// AdmitRevert applies limits and image policies to the job version of an automatic revert. It never blocks, and
 // returns nil, nil until the result is known.
 func (a *API) AdmitRevert(reverted *berthv1.Job) (*berthv1.Job, error) {
+	reverted, err := a.limitRevert(reverted)
+	if err != nil {
+		return nil, feature.FirstCause(err)
+	}
 	return a.features.Image.AdmitRevert(reverted)
 }
 

@@ -65,3 +65,26 @@ func shareWarnings(ctx context.Context, view *state.View, namespace string) []st
 	return []string{fmt.Sprintf("with this job, namespace %q gets a default quota (%g CPU threads, %d MiB of memory); the plan does not check it",
 		namespace, float64(first.GetQuota().GetCpuMilli())/1000, first.GetQuota().GetMemoryMib())}
 }
+
+// limitRevert applies the limits to an automatic revert, as if the submitter of the failed version had asked for it.
+// The older version may predate them. Only its owner changes an owned job, so it has no such submitter.
+func (a *API) limitRevert(reverted *berthv1.Job) (*berthv1.Job, error) {
+	if reverted.GetOwner() != "" {
+		return reverted, nil
+	}
+	ctx, s := context.Background(), &feature.Submission{Op: feature.OpRevert, View: a.store.View(), Job: reverted}
+	if s.Stored().GetByTenant() {
+		ctx = rpc.WithCaller(ctx, &call{}) // the limits depend only on the lack of cluster-write
+		s.Job = proto.CloneOf(reverted)
+		s.Job.ByTenant = true
+	}
+	for _, step := range a.admission {
+		if step.Phase != feature.Limit || step.On&s.Op == 0 {
+			continue
+		}
+		if err := step.Run(ctx, s); err != nil {
+			return nil, err
+		}
+	}
+	return s.Job, nil
+}

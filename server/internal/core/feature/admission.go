@@ -14,7 +14,7 @@ type Operation uint8
 // The operations.
 const (
 	OpSubmit    Operation = 1 << iota // run, apply, plan and restore
-	OpRevert                          // a user's revert to a stored version
+	OpRevert                          // a revert to a stored version
 	OpLaunch                          // a dispatch, a forced run or a maintenance's run, which copies the parent's admitted spec
 	OpScale                           // a user raises a count
 	OpAutoscale                       // the autoscaler raises a count
@@ -84,7 +84,7 @@ const (
 	Prepare  Phase = iota // authorize the job as sent, and apply the cluster's defaults
 	Inject                // add tasks
 	Validate              // check and resolve references
-	Limit                 // apply the namespace's limits
+	Limit                 // apply the namespace's limits, without blocking: an automatic revert runs these steps in the plan loop
 	Policy                // apply the operators' policies, which may pin images
 	Review                // ask other services about the final job
 	Finish
