@@ -66,10 +66,18 @@ func identify(t *hook.Task, a *attachment) (identity, error) {
 // isolate brings the isolation rules in line with the bridge's users, and returns the number of changed tables.
 func (b *bridge) isolate(users []bridgeUser) (int, error) {
 	spec := isolation.Bridge{Name: b.Name, MAC: b.mac(), Subnets: b.Subnets}
+	reserved, err := b.guestMACs(users)
+	if err != nil {
+		return 0, err
+	}
 	for _, u := range users {
+		macs := reserved[u.Port]
+		if u.MAC != nil {
+			macs = []net.HardwareAddr{u.MAC}
+		}
 		if len(u.Addresses) > 0 {
 			spec.Members = append(spec.Members, isolation.Member{
-				Scope: u.Scope, Addresses: u.Addresses, Port: u.Port, Guest: u.VM, MAC: u.MAC, Confined: u.Confined, Exempt: u.Exempt, Private: u.Private,
+				Scope: u.Scope, Addresses: u.Addresses, Port: u.Port, Guest: u.VM, MACs: macs, Confined: u.Confined, Exempt: u.Exempt, Private: u.Private,
 			})
 		}
 	}

@@ -96,7 +96,7 @@ func (b *bridge) rules(subnet netip.Prefix, users []bridgeUser) []rule {
 	for _, protocol := range []string{"udp", "tcp"} { // a mapping of port 53 must not divert the resolvers
 		rules = append(rules, rule{Table: "nat", Chain: dnat, First: true, Spec: "-d " + hostResolvers.String() + " -p " + protocol + " --dport 53 -j RETURN"})
 	}
-	if slices.ContainsFunc(users, func(u bridgeUser) bool { return u.VM }) {
+	if slices.ContainsFunc(users, isVM) {
 		for _, service := range []string{"udp --dport 67", "udp --dport 53", "tcp --dport 53"} {
 			rules = append(rules, rule{Table: "filter", Chain: "INPUT", Spec: in + " -p " + service + " -j ACCEPT"},
 				rule{Table: "nat", Chain: dnat, First: true, Spec: in + " -d " + b.gateway().String() + " -p " + service + " -j RETURN"})

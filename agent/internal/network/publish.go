@@ -120,13 +120,15 @@ func (h *Hook) Repair(nodeAddress string) (repaired int, errs error) {
 	}
 	for _, b := range bridges {
 		errs = errors.Join(errs, b.withLock(func() error {
-			if users, err := b.users(); err != nil || len(users) == 0 { // the last user has just left
+			users, err := b.users()
+			if err != nil || len(users) == 0 { // the last user has just left
 				return err
 			}
+			macsErr := b.reserveGuestMACs(users)
 			rules, rulesErr := b.syncRules()
 			zones, zoneErr := b.joinZone()
 			repaired += rules + zones
-			return errors.Join(rulesErr, zoneErr)
+			return errors.Join(macsErr, rulesErr, zoneErr)
 		}))
 	}
 	return repaired, errors.Join(errs, h.syncHostBridges())

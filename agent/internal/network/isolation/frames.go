@@ -80,15 +80,16 @@ func (b Bridge) checkPorts(t *table, in *chain) {
 	}
 	o.taken.add(b.MAC)
 	for _, m := range b.Members {
-		if m.MAC != nil {
-			o.taken.add(m.MAC)
+		for _, mac := range m.MACs {
+			o.taken.add(mac)
 		}
 		if !m.Confined {
 			continue
 		}
 		port := interfaceName(m.Port)
-		if ports.add(port); m.MAC != nil {
-			o.macs.add(port, m.MAC)
+		ports.add(port)
+		for _, mac := range m.MACs {
+			o.macs.add(port, mac)
 		}
 		for _, a := range m.Addresses {
 			o.addresses[familyOf(a).suffix].add(port, a.AsSlice())

@@ -35,8 +35,8 @@ type Member struct {
 	Port string
 	// Guest is set for a VM that is directly on the bridge, and gets DHCP and DNS from the node.
 	Guest bool
-	// MAC is nil for a Guest.
-	MAC net.HardwareAddr
+	// MACs are the addresses that no other confined member may use.
+	MACs []net.HardwareAddr
 	// Confined subjects the member to the source checks and to the policy.
 	Confined bool
 	// Exempt is set for a member that was attached before the bridge separated namespaces, and is not Confined.
