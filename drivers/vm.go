@@ -110,8 +110,8 @@ type Observer interface {
 
 // Condition is the driver's view of a running task.
 type Condition struct {
-	// State is "running", "paused", "suspended", "stopped", "panicked" or "failing". A failing VM cannot use
-	// its disks, for example because the host's disk is full.
+	// State is "running", "paused", "suspended", "stopped", "panicked", "degraded" or "failing". A failing VM cannot use
+	// its disks, for example because the host's disk is full. A degraded one runs, but has lost a shared volume.
 	State string
 	// Ready reports whether the task meets the readiness condition in its config.
 	Ready bool

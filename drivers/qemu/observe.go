@@ -89,12 +89,15 @@ func (w *watchers) setState(state, event string) {
 }
 
 // fail reports once that the VM cannot continue without intervention.
-func (w *watchers) fail(reason string) {
+func (w *watchers) fail(reason string) { w.enter(stateFailing, reason) }
+
+// enter is like setState, but does nothing if the VM already has the state.
+func (w *watchers) enter(state, reason string) {
 	w.mu.Lock()
-	alreadyFailing := w.current.State == stateFailing
+	entered := w.current.State == state
 	w.mu.Unlock()
-	if !alreadyFailing {
-		w.setState(stateFailing, reason)
+	if !entered {
+		w.setState(state, reason)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/internal/stage"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
@@ -17,6 +18,7 @@ const (
 	stateSuspended = "suspended"
 	statePanicked  = "panicked"
 	stateFailing   = "failing"
+	stateDegraded  = "degraded"
 )
 
 // reconcile acts on QEMU's run state, and returns the exit status if the task has exited. The
@@ -59,9 +61,12 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	if err != nil {
 		return nil, err
 	}
-	if r.Paused {
+	switch {
+	case r.Paused:
 		t.watchers.setState(statePaused, "")
-	} else {
+	case stage.Broken(t.dir.key()): // the guest's disks still work, so its owner chooses when to reboot
+		t.watchers.enter(stateDegraded, "a shared volume was lost, because its bindfs process exited; reboot the VM to mount it again")
+	default:
 		t.watchers.setState(stateRunning, "")
 	}
 	t.publishMigrationBlocker()

@@ -81,3 +81,17 @@ func testVirtiofs(t *testing.T, out string) {
 		t.Errorf("after the agent's restart, the guest wrote %q: %v", text, err)
 	}
 }
+
+func TestLostMountIsReported(t *testing.T) {
+	f := setUp(t)
+	task := f.task(f.haltedVM())
+	f.start(task)
+	f.condition(task, "running")
+	dir := qemu.StageDir(task)
+	f.must(os.MkdirAll(dir, 0o711))
+	f.must(os.WriteFile(filepath.Join(dir, "0.bindfs"), nil, 0o600)) // a lock that no process holds
+	defer os.RemoveAll(dir)
+	f.act(task, drivers.ActionPause)
+	f.act(task, drivers.ActionResume)
+	f.condition(task, "degraded")
+}
