@@ -1,8 +1,10 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -33,7 +35,7 @@ func (c *vmChecks) key() string {
 	for _, t := range c.tasks {
 		h := c.hardware(t)
 		fmt.Fprintf(&b, " vm=%q%t%q", t.GuestArch(), t.NeedsNestingHost(), []string{t.MachineTypeOn("amd64", h.GetMachineType()), t.MachineTypeOn("arm64", h.GetMachineType())})
-		fmt.Fprint(&b, hasMounts(t), hasDevices(t))
+		fmt.Fprint(&b, hasMounts(t), hasDevices(t), strconv.Quote(cpuModelOf(t)))
 		b.WriteString(c.after.hardwareKey(h))
 	}
 	return b.String() + c.after.emulatedOn
@@ -75,6 +77,21 @@ func hasMounts(t *berthv1.Task) bool { return len(t.GetVolumeMounts()) > 0 }
 
 func hasDevices(t *berthv1.Task) bool { return len(t.GetResources().GetDevices()) > 0 }
 
+// cpuModelOf returns the name of a VM's CPU model, or "" if it is the default or has a reference that the agent expands.
+func cpuModelOf(t *berthv1.Task) string {
+	name, _, _ := strings.Cut(t.GetConfig().GetFields()["cpu"].GetStructValue().GetFields()["model"].GetStringValue(), ",")
+	if strings.Contains(name, "${") {
+		return ""
+	}
+	return name
+}
+
+// LacksCPUModel reports whether a node is known to be unable to run VMs of its own architecture with a QEMU CPU model.
+func LacksCPUModel(n *berthv1.Node, name string) bool {
+	models := n.GetAttributes()["driver.qemu.cpu_models"]
+	return name != "" && models != "" && !slices.Contains(strings.Split(models, ","), name)
+}
+
 // userFailure returns why a host cannot run a VM without root, or "".
 func userFailure(host *berthv1.VMHost, t *berthv1.Task) string {
 	switch {
@@ -92,6 +109,8 @@ func (c *vmChecks) hardwareFailure(n *berthv1.Node, t *berthv1.Task, h *berthv1.
 	switch want := t.MachineTypeOn(n.GetArch(), h.GetMachineType()); {
 	case want != "" && !slices.Contains(host.GetMachineTypes(), want):
 		return "QEMU lacks the VM's machine type " + want
+	case cmp.Or(t.GuestArch(), n.GetArch()) == n.GetArch() && LacksCPUModel(n, cpuModelOf(t)):
+		return fmt.Sprintf("node lacks the VM's CPU model %.40s", cpuModelOf(t))
 	case t.NeedsNestingHost() && host.GetCpu() != nil && !host.GetCpu().CanNest():
 		return "node does not offer nested virtualization"
 	case !c.after.live:

@@ -157,3 +157,18 @@ func TestHostThatNeedsRoot(t *testing.T) {
 		}
 	}
 }
+
+func TestVMNeedsItsCPUModel(t *testing.T) {
+	f, n := vmFleet(t, &berthv1.VMHost{})
+	n = proto.CloneOf(n)
+	n.Attributes["driver.qemu.cpu_models"] = "EPYC,max"
+	if _, err := f.UpsertNode(n); err != nil {
+		t.Fatal(err)
+	}
+	for model, refused := range map[string]bool{"": false, "EPYC,-rdrand": false, "${meta.cpu}": false, "EPYC-v4": true, "host": true} {
+		got := refusal(f, vmGroup(t, map[string]any{"cpu": map[string]any{"model": model}}))
+		if strings.Contains(got, "lacks the VM's CPU model") != refused {
+			t.Errorf("model %q: got %q", model, got)
+		}
+	}
+}

@@ -41,6 +41,7 @@ type program struct {
 	version  string
 	machines map[string]string
 	types    []string
+	models   []string
 	cpu      hostCPU
 
 	noQboot, noNVMe bool
@@ -75,7 +76,7 @@ func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 		}
 		if info, err := p.probeProgram(ctx, path); err == nil {
 			h.Guests[arch] = machine.Guest{
-				Binary: path, Version: info.version, Machines: info.machines, Types: info.types,
+				Binary: path, Version: info.version, Machines: info.machines, Types: info.types, CPUModels: info.models,
 				Firmware: p.files.firmwares(arch), NoQboot: info.noQboot, NoNVMe: info.noNVMe,
 			}
 		}
@@ -134,6 +135,9 @@ func (p *hostProbe) probeProgram(ctx context.Context, path string) (program, err
 		case kind == "microvm":
 			info.machines[kind] = kind
 		}
+	}
+	if out, err = exec.CommandContext(ctx, path, "-cpu", "help").Output(); err == nil { // otherwise the models are unknown
+		info.models = parseCPUModels(string(out))
 	}
 	if info.noQboot, info.noNVMe = probeOmissions(ctx, path); ctx.Err() != nil {
 		return info, ctx.Err()
@@ -238,6 +242,9 @@ func attributesOf(h *machine.Host) map[string]string {
 		attrs["accel"] = "kvm"
 	} else {
 		attrs["kvm_reason"] = h.KVMReason
+	}
+	if models := usableCPUModels(h); len(models) > 0 {
+		attrs["cpu_models"] = strings.Join(models, ",")
 	}
 	for arch, g := range h.Guests {
 		perArch := map[string]string{

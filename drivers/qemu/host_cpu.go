@@ -4,6 +4,8 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -95,4 +97,21 @@ func probeCPU(ctx context.Context, binary string, h *machine.Host) (result hostC
 func guestCPU(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) (*berthv1.VMCPU, error) {
 	cpu, _, err := query.CPU(ctx, mon, m.CPUModel())
 	return cpu, err
+}
+
+// parseCPUModels returns the models in the output of "-cpu help". An empty line precedes the list of flags.
+func parseCPUModels(help string) (models []string) {
+	list, _, _ := strings.Cut(help, "\n\n")
+	for line := range strings.Lines(list) {
+		fields := strings.Fields(strings.TrimPrefix(line, "x86 ")) // older versions have the prefix
+		if len(fields) > 0 && fields[0] != "Available" {
+			models = append(models, fields[0])
+		}
+	}
+	return models
+}
+
+// usableCPUModels returns the models for guests of the host's architecture. QEMU lists "host" even if it cannot use KVM.
+func usableCPUModels(h *machine.Host) []string {
+	return slices.DeleteFunc(slices.Clone(h.Guests[h.Arch].CPUModels), func(model string) bool { return model == "host" && !h.KVM })
 }

@@ -30,7 +30,7 @@ func check(in *Input) error {
 		return problem.New(problem.Internal, "", "invalid UUID %q", in.UUID)
 	}
 	if model := in.Config.GetCpu().GetModel(); model != "" && (!cpuPattern.MatchString(model) || model == "help") {
-		return invalid("cpu.model", "invalid CPU model %q", model).WithRemedy(`use QEMU's syntax, such as "EPYC-v4,+svm"`)
+		return invalid("cpu.model", "invalid CPU model %q", model).WithRemedy(`use QEMU's syntax, such as "EPYC-Rome-v2,-rdrand"`)
 	}
 	if id := in.Hardware.GenerationID; id != "" && !uuidPattern.MatchString(id) {
 		return problem.New(problem.Internal, "", "invalid generation ID %q", id)

@@ -83,18 +83,24 @@ func (b *builder) modernPC() bool {
 // hardware, a guest sees whatever its CPU model has.
 func (b *builder) nesting() string {
 	cpu := b.in.Config.GetCpu()
+	set := func(flag, value string) string {
+		if setsFlag(cpu.GetModel(), flag) {
+			return ""
+		}
+		return "," + flag + "=" + value
+	}
 	switch {
-	case b.choice.Arch != "amd64" || setsFlag(cpu.GetModel(), "vmx") || setsFlag(cpu.GetModel(), "svm"):
+	case b.choice.Arch != "amd64":
 		return ""
 	case cpu.GetNested() && b.intelKVM():
-		return ",vmx=on"
+		return set("vmx", "on")
 	case cpu.GetNested():
-		return ",svm=on" // which QEMU can also emulate
+		return set("svm", "on") // which QEMU can also emulate
 	case b.in.Hardware.Modern() && b.choice.Accel == berthv1.AccelTCG:
 		// The model "max" has the extended CPUID leaves only because of SVM, and guests malfunction without them.
-		return ",vmx=off,svm=off,min-xlevel=0x8000000a"
+		return set("vmx", "off") + set("svm", "off") + set("min-xlevel", "0x8000000a")
 	case b.in.Hardware.Modern():
-		return ",vmx=off,svm=off"
+		return set("vmx", "off") + set("svm", "off")
 	}
 	return ""
 }

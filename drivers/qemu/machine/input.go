@@ -75,6 +75,8 @@ type Guest struct {
 	Machines map[string]string
 	// Types lists all versions of those kinds.
 	Types []string
+	// CPUModels lists the names of the CPU models; nil if unknown.
+	CPUModels []string
 	// Firmware holds the installed builds by kind: "uefi", "secure-boot".
 	Firmware map[string]Firmware
 	// NoQboot and NoNVMe are set if the build lacks that firmware or device, as RHEL's does.

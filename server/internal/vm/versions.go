@@ -18,6 +18,9 @@ import (
 // versions pins the versions of a new VM, and applies an upgrade.
 func (x resolver) versions() error {
 	spec, resolved := x.spec, x.resolved
+	if _, version := berthv1.SplitMachineType(spec.GetMachineVersion()); version != "" {
+		return problem.New(problem.Invalid, "machine_version", "%.40q is a machine type, not a version", spec.GetMachineVersion()).WithRemedy("use %.40q", version)
+	}
 	upgrades := spec.GetMachineVersion() != "" && spec.GetMachineVersion() != resolved.GetMachineVersion()
 	if x.isNew() || upgrades {
 		hosts := platform.Survey(x.View.Nodes("")).In(cmp.Or(spec.GetNodePool(), "default"), resolved.GetArch())
