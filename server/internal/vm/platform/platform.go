@@ -79,18 +79,29 @@ func (c *Cache) intern(h *berthv1.VMHost) *berthv1.VMHost {
 
 // Of returns Alloc.vm_platforms for an allocation of a group.
 func (c *Cache) Of(view *state.View, g *berthv1.Group, a *berthv1.Alloc) map[string]*berthv1.VMPlatform {
-	n, previous := view.Node(a.GetNodeId()), view.Alloc(a.GetPreviousAlloc())
+	n := view.Node(a.GetNodeId())
 	hosts := c.survey(view.Nodes("")).In(poolOf(n), n.GetArch())
 	all := map[string]*berthv1.VMPlatform{}
 	for _, t := range g.GetTasks() {
 		if t.HasVirtualCPUs() {
 			all[t.GetName()] = &berthv1.VMPlatform{
 				HardwareVersion: hosts.HardwareVersion(), MachineTypes: hosts.MachineTypes(), Cpu: hosts.CPU(n.VMHost(), t.NeedsNestingHost()),
-				Previous: previous.VMHardware(t.GetName()).WithoutCPU(),
+				Previous: previousHardware(view, a, t.GetName()).WithoutCPU(),
 			}
 		}
 	}
 	return all
+}
+
+// previousHardware returns the hardware that a task had before an allocation, or nil. It skips the predecessors
+// in which the VM never started.
+func previousHardware(view *state.View, a *berthv1.Alloc, task string) *berthv1.VMHardware {
+	for a = view.Alloc(a.GetPreviousAlloc()); a != nil; a = view.Alloc(a.GetPreviousAlloc()) {
+		if h := a.VMHardware(task); h != nil || a.Ran() {
+			return h
+		}
+	}
+	return nil
 }
 
 // In selects the hosts of a node pool, which may be "all", and of an architecture unless that is empty.

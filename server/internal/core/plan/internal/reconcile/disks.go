@@ -1,5 +1,11 @@
 package reconcile
 
+import (
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
 // keepsDisks reports whether the group's instances have persistent disks.
 func (g *group) keepsDisks() bool { return g.heads != nil }
 
@@ -31,4 +37,11 @@ func (r *reconciler) followDisks(g *group, ask *Ask) bool {
 		ask.Penalised, ask.Preferred = "", head.GetNodeId()
 	}
 	return true
+}
+
+// continuesVM reports whether the group still has a VM on volumes that an allocation of any version had.
+func (r *reconciler) continuesVM(g *group, a *berthv1.Alloc) bool {
+	return slices.ContainsFunc(g.spec.GetTasks(), func(t *berthv1.Task) bool {
+		return t.HasVirtualCPUs() && len(t.VolumeDisks()) > 0 && r.Version(a.GetJobVersion()).GroupNamed(a.GetGroup()).TaskNamed(t.GetName()) != nil
+	})
 }

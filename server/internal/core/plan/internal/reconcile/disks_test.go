@@ -57,3 +57,31 @@ func TestFailedVMPrefersNodeWithData(t *testing.T) {
 		}
 	}
 }
+
+// The successor inherits the generation ID from its previous allocation.
+func TestUpdatedVMOnVolumesHasAPredecessor(t *testing.T) {
+	version := func(n uint64, task string) *berthv1.Job {
+		config, err := structpb.NewStruct(map[string]any{"cpu": map[string]any{"nested": n > 1}, "disks": []any{map[string]any{"name": "root", "volume": "root"}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		job := jobspec.Canonicalize(&berthv1.Job{Name: "vm", Groups: []*berthv1.Group{{
+			Name: "g", Volumes: []*berthv1.VolumeRequest{{Name: "root"}}, Tasks: []*berthv1.Task{{Name: task, Driver: "qemu", Config: config}},
+		}}})
+		job.Version = n
+		return job
+	}
+	for task, want := range map[string]string{"vm-1": "a", "vm-2": ""} {
+		jobs := map[uint64]*berthv1.Job{1: version(1, "vm-1"), 2: version(2, task)}
+		for _, a := range []*berthv1.Alloc{{Desired: berthv1.Alloc_stop, Status: berthv1.Alloc_complete}, {Status: berthv1.Alloc_failed}} {
+			a.Id, a.Group, a.NodeId, a.JobVersion = "a", "g", "n1", 1
+			asks := Reconcile(Input{
+				Job: jobs[2], Version: func(n uint64) *berthv1.Job { return jobs[n] }, Now: now,
+				Allocs: slices.Values([]*berthv1.Alloc{a}), Node: func(string) *berthv1.Node { return &berthv1.Node{Status: berthv1.Node_ready} },
+			}).Asks
+			if len(asks) != 1 || asks[0].Previous.GetId() != want {
+				t.Errorf("task %s, %s: asks %v, want one that succeeds %q", task, a.GetStatus(), asks, want)
+			}
+		}
+	}
+}

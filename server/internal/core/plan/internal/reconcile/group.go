@@ -16,7 +16,8 @@ type group struct {
 	// stopped maps each index to a stopped allocation of this version that has no successor.
 	// `berth alloc stop` expects such an allocation to be replaced. An allocation that was stopped
 	// with -reschedule is included whatever its version, and is replaced on another node. A stopped
-	// VM's is always included, because its local volumes move only with a successor.
+	// VM's is always included, because its local volumes move only with a successor. So is that of a
+	// VM on volumes, whose successor inherits its hardware.
 	stopped map[uint32]*berthv1.Alloc
 	// heads maps each index to the allocation that has its current disks. It is nil if the group
 	// has no persistent disks.
@@ -48,6 +49,17 @@ type group struct {
 	standby, standbyAsked int
 }
 
+// awaitsSuccessor reports whether an allocation belongs in group.stopped.
+func (r *reconciler) awaitsSuccessor(g *group, a *berthv1.Alloc) bool {
+	switch {
+	case a.GetNextAlloc() != "" || a.GetDesiredReason() == reasonKeptOld:
+		return false
+	case a.Wanted(): // a change to a failed VM replaces it without a reschedule
+		return a.GetStatus() == berthv1.Alloc_failed && r.continuesVM(g, a)
+	}
+	return a.GetJobVersion() == r.Job.GetVersion() || a.GetMoved() || a.Stopped() || r.continuesVM(g, a)
+}
+
 // classify adds an allocation to its group's lists.
 func (r *reconciler) classify(a *berthv1.Alloc) {
 	g := r.groups[a.GetGroup()]
@@ -72,7 +84,7 @@ func (r *reconciler) classify(a *berthv1.Alloc) {
 	if a.GetDesired() == berthv1.Alloc_evict && a.GetNextAlloc() == "" && r.isGang(g) && !r.restartsTogether(g) {
 		r.evicted = append(r.evicted, a)
 	}
-	if !a.Wanted() && a.GetNextAlloc() == "" && a.GetDesiredReason() != reasonKeptOld && (a.GetJobVersion() == r.Job.GetVersion() || a.GetMoved() || a.Stopped()) {
+	if r.awaitsSuccessor(g, a) {
 		if other := g.stopped[a.GetIndex()]; other == nil || other.GetCreateRevision() < a.GetCreateRevision() {
 			if g.stopped == nil {
 				g.stopped = map[uint32]*berthv1.Alloc{}
