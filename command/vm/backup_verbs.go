@@ -177,7 +177,7 @@ func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 	ref := &berthv1.BackupRef{}
 	var cmd *cobra.Command
 	cmd = s.verb(a, "restore", "", "Restore a VM from a backup",
-		"Overwrites the VM's disks, UEFI variables and TPM state, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover.", &ref.Task,
+		"Overwrites the VM's disks, UEFI variables, TPM state and virtual hardware, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover.", &ref.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := setSource(ref, args); err != nil {
 				return err
@@ -209,6 +209,9 @@ func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 			err := f.Follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
 				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
 			}))
+			if err == nil {
+				err = awaitRevertedSettings(ctx, a, c)
+			}
 			if err != nil {
 				return err
 			}

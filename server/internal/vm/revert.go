@@ -250,10 +250,19 @@ func (x reverter) returning(then *berthv1.VMDisk, part *berthv1.VMSnapshotVolume
 type returningKey struct{}
 
 // Admit implements storage.VMSettings.
-func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) (err error) {
+func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) error {
+	if p := s.obstacle(ctx, vm); p != nil {
+		return problem.New(p.Kind, "disks_only", "cannot restore the snapshot's settings: %s", p.Reason).WithRemedy("fix that, or keep the current settings with -disks-only")
+	}
+	return nil
+}
+
+// obstacle returns why the caller cannot apply a VM's reverted settings, or nil.
+func (s Settings) obstacle(ctx context.Context, vm *volumerules.VM) *problem.Error {
 	if vm.Reverted == nil || vm.Reverted.Spec == nil {
 		return nil
 	}
+	var err error
 	if namespace := vm.Alloc.GetNamespace(); rpc.PermissionsOf(ctx).Allows(acl.Submit, namespace) {
 		_, err = s.Core.SetResource(context.WithValue(ctx, returningKey{}, vm.Reverted.Returning), &berthv1.SetResourceRequest{
 			Kind: vmkind.VM.Name, Namespace: namespace, Name: vm.Alloc.GetJob(), Spec: resource.Encode(vm.Reverted.Spec), DryRun: true,
@@ -264,8 +273,30 @@ func (s Settings) Admit(ctx context.Context, vm *volumerules.VM) (err error) {
 	if err == nil {
 		return nil
 	}
-	p := problem.From(feature.FirstCause(err))
-	return problem.New(p.Kind, "disks_only", "cannot restore the snapshot's settings: %s", p.Reason).WithRemedy("fix that, or keep the current settings with -disks-only")
+	return problem.From(feature.FirstCause(err))
+}
+
+// Restore returns the VM with the versions and the CPU of a backup. It fails unless the caller may apply them.
+func (s Settings) Restore(ctx context.Context, vm *volumerules.VM, b *berthv1.Backup) (*volumerules.VM, error) {
+	view := s.Store.View()
+	d, ok := definitionOf(view, vm)
+	if !ok || !b.GetJob().OwnedByVM() || b.GetResource() == nil {
+		return vm, nil
+	}
+	saved := load(b.GetResource())
+	x := reverter{definition: d, view: view, then: saved.hardware(), next: proto.CloneOf(d.spec)}
+	x.then.HardwareVersion, x.then.MachineVersion = saved.versionsWith(nil)
+	x.revertVersions(nil) // the driver restores the versions that no definition pins
+	if proto.Equal(x.next, d.spec) {
+		return vm, nil
+	}
+	after := *vm
+	after.Reverted = &volumerules.Reverted{Spec: x.next, Revision: d.r.GetSpecRevision(), VMID: d.resolved.GetId()}
+	if p := s.obstacle(ctx, &after); p != nil {
+		return nil, problem.New(p.Kind, "id", "cannot restore the backup's virtual hardware: %s", p.Reason).
+			WithRemedy("fix that, or restore a copy with %s -backup", problem.Command("berth vm clone"))
+	}
+	return &after, nil
 }
 
 // Redefine writes the spec of a revert, unless the VM has changed since the revert began. It returns an error

@@ -24,6 +24,9 @@ import (
 // Service is the backup feature.
 type Service struct {
 	*feature.Host
+	// RestoredSettings returns a VM with the settings that a restore gives it. It must be set before the service is used.
+	RestoredSettings func(context.Context, *volumerules.VM, *berthv1.Backup) (*volumerules.VM, error)
+
 	volumes   *volumes.Manager
 	images    *image.Service
 	cluster   *clusterbackup.Service

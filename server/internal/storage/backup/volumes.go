@@ -88,15 +88,20 @@ func (s backupService) selected(ctx context.Context, ref *berthv1.BackupRef, nod
 // restoreWithVolumes restores a VM in place, and reports true, if the backup has any of its volumes. Otherwise
 // the VM's node restores it alone, and ref may now have the backup's ID.
 func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.BackupRef, node *berthv1.Node, stream copyFrames) (bool, error) {
+	ref.Definition = true
 	b, err := s.selected(stream.Context(), ref, node)
 	if err != nil {
 		return false, err
 	}
-	ref.Id = b.GetId()
+	ref.Id, ref.Definition = b.GetId(), false
 	parts, err := restoredVolumes(s.a.Store.View(), vm, b)
 	if err != nil || len(parts) == 0 {
 		return false, err
 	}
+	if vm, err = s.a.RestoredSettings(stream.Context(), vm, b); err != nil {
+		return false, err
+	}
+	b.Job, b.Resource = nil, nil // the caller may lack the permission to read them
 	send := func(p *berthv1.CopyProgress) error {
 		return stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: p}})
 	}

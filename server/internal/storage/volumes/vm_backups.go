@@ -51,9 +51,13 @@ func (m *Manager) RestoreVM(ctx context.Context, vm *volumerules.VM, parts []*be
 			}
 		}
 	})
-	s := &berthv1.VMSnapshot{Task: vm.Task.GetName(), Volumes: parts}
-	_, err := m.operateVM(ctx, vm, s, func(view *state.View, _ int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
-		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Vm: &berthv1.VMOperation{Restore: source}}, checkSoleUser(view, v, vm)
+	s := &berthv1.VMSnapshot{Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), Volumes: parts}
+	_, err := m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
+		op := &berthv1.VMOperation{Restore: source}
+		if i == 0 {
+			err = addSettings(op, vm.Reverted)
+		}
+		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Vm: op}, cmp.Or(err, checkSoleUser(view, v, vm))
 	})
 	return err
 }

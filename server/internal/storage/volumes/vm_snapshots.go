@@ -118,17 +118,25 @@ func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string,
 		if x := v.GetState(); vm.Returns(v) && volumerules.Deleted(v) { // if the revert is refused, the VM's controller deletes it again
 			v.Name, x.DeleteTime, x.ExpireTime, x.Vm, x.VmId = volumerules.Name(v), nil, nil, vm.Alloc.GetJob(), vm.Reverted.VMID
 		}
-		op, r := &berthv1.VMOperation{}, vm.Reverted
-		if i == 0 && r != nil {
-			op.RemovedDisks, op.RemovedNetworks = r.RemovedDisks, r.RemovedNetworks
-		}
-		if i == 0 && r != nil && r.Spec != nil {
-			spec := proto.CloneOf(r.Spec)
-			spec.UserData, op.SpecRevision = "", r.Revision
-			op.Spec, err = proto.Marshal(spec)
+		op := &berthv1.VMOperation{}
+		if i == 0 {
+			err = addSettings(op, vm.Reverted)
 		}
 		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Name: part.GetName(), Vm: op}, cmp.Or(err, checkSoleUser(view, v, vm))
 	})
+	return err
+}
+
+// addSettings adds the changes to a VM's settings, which may be nil, to the operation of its first volume.
+func addSettings(op *berthv1.VMOperation, r *volumerules.Reverted) (err error) {
+	if r == nil {
+		return nil
+	}
+	if op.RemovedDisks, op.RemovedNetworks = r.RemovedDisks, r.RemovedNetworks; r.Spec != nil {
+		spec := proto.CloneOf(r.Spec)
+		spec.UserData, op.SpecRevision = "", r.Revision
+		op.Spec, err = proto.Marshal(spec)
+	}
 	return err
 }
 
