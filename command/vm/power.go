@@ -90,12 +90,16 @@ func watchPower(ctx context.Context, a *cli.App, c *client.Client, ordered *bert
 	for current, idle := ordered, false; ; {
 		req := &berthv1.GetAllocRequest{AllocId: current.GetId(), Index: current.GetModifyRevision(), Wait: durationpb.New(pollInterval)}
 		state, hint := current.PowerState(), "for details, run: "+hint(a, "status", ui.ShortID(current.GetId()))
+		replaced := current.Ended() && !current.Wanted()
 		switch {
 		case current.GetNextAlloc() != "":
 			req = &berthv1.GetAllocRequest{AllocId: current.GetNextAlloc()}
 		case current.PoweredOff() != ordered.PoweredOff():
 			return nil, problem.New(problem.Conflict, "", "the power state of %s was changed again", cli.Named(a, current.Name())).WithRemedy("%s", hint)
 		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:
+			return current, nil
+		case replaced && !idle: // its successor is about to be placed, and inherits the order
+		case replaced && current.PoweredOff():
 			return current, nil
 		case current.GetStatus() == berthv1.Alloc_unknown, current.GetStatus() == berthv1.Alloc_lost, current.Terminal() && (current.Wanted() || !current.Stopped()):
 			if a.VM.GetKind() == vmkind.VM.Name && !current.Terminal() {
