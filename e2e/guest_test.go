@@ -49,6 +49,7 @@ func isFile(path string) bool {
 //	guest ssh x.raw                       the same with a network, an SSH server and the guest agent
 //	guest debian                          sets DEBIAN to a disk; only in the full suite
 //	guest sector x.raw text               a disk that prints text and powers off; stays keeps running
+//	guest button x.raw                    a disk that powers off when the power button is pressed
 func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 	c := clusterOf(ts)
 	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
@@ -82,6 +83,10 @@ func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Check(g.Disk(ctx, ts.MkAbs(args[1]), append(guest.SSHCommands(), args[2:]...)...))
 	case "iso":
 		ts.Check(build(args[1]).ISO(ctx, ts.MkAbs(args[2]), args[3:]...))
+	case "button":
+		disk, err := build("amd64").ProgramDisk(guest.Program{AwaitButton: true})
+		ts.Check(err)
+		ts.Check(os.WriteFile(ts.MkAbs(args[1]), []byte(ts.ReadFile(disk)), 0o644))
 	case "sector", "stays":
 		ts.Check(guest.Sector(ts.MkAbs(args[1]), args[2], args[0] == "sector"))
 	default:

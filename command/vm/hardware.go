@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	cpuModelUsage = "QEMU's CPU `model` and flags, such as EPYC-v4 (default: the features that the node pool's hosts share)"
+	cpuModelUsage = "QEMU's CPU `model` and flags, such as EPYC-Rome-v2 (default: the features that the node pool's hosts share)"
 	nestedUsage   = "let the guest run VMs of its own"
 )
 
@@ -34,7 +34,7 @@ func vmSet(a *cli.App) *cobra.Command {
 			}
 			return nil
 		})
-	cmd.Example = "  berth vm set db -machine-version 9.2 -hardware-version 2\n  berth vm set db -cpu-model EPYC-v4 -nested=false"
+	cmd.Example = "  berth vm set db -machine-version 9.2 -hardware-version 2\n  berth vm set db -cpu-model EPYC-Rome-v2 -nested=false"
 	cmd.Flags().StringVar(&set.CpuModel, "cpu-model", "", cpuModelUsage)
 	cmd.Flags().BoolVar(&set.Nested, "nested", false, nestedUsage)
 	cmd.Flags().StringVar(&set.MachineVersion, "machine-version", "", "`version` of QEMU's machine type, such as 9.2")
@@ -52,4 +52,20 @@ func formatHardware(h *berthv1.VMHardware) string {
 		text += ", emulated"
 	}
 	return text
+}
+
+// printHardware prints the lines of a VM's status that describe its virtual hardware. task may be nil.
+func printHardware(field func(name string, values ...string), vm *berthv1.VMInfo, task *berthv1.Task) {
+	config := task.GetConfig().GetFields()
+	field("Hardware", formatHardware(vm.GetHardware()))
+	cpu := config["cpu"].GetStructValue().GetFields()
+	field("CPU", cpu["model"].GetStringValue())
+	if cpu["nested"].GetBoolValue() {
+		field("Nested", "yes")
+	}
+	field("Generation", vm.GetHardware().GetGenerationId())
+	field("Firmware", config["firmware"].GetStringValue())
+	if config["tpm"].GetBoolValue() {
+		field("TPM", "yes")
+	}
 }

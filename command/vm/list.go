@@ -87,13 +87,7 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 	if o := vm.GetOrigin(); o != nil {
 		field("Origin", o.GetLocation()+" ("+o.GetFormat()+")")
 	}
-	config := vmSpec(ctx, c, vm).GetConfig().GetFields()
-	field("Hardware", formatHardware(vm.GetHardware()))
-	field("CPU", config["cpu"].GetStructValue().GetFields()["model"].GetStringValue())
-	field("Firmware", config["firmware"].GetStringValue())
-	if config["tpm"].GetBoolValue() {
-		field("TPM", "yes")
-	}
+	printHardware(field, vm, vmSpec(ctx, c, vm))
 	field("Host", vm.GetHost())
 	field("Addresses", vm.GetAddresses()...)
 	field("Public", vm.GetPublicAddress())

@@ -37,6 +37,10 @@ type location interface {
 
 // resolveLocation resolves a backup location. Only configured locations are allowed.
 func (k *Keeper) resolveLocation(name string) (string, error) {
+	if len(k.Places) == 0 && name == "" {
+		return "", problem.New(problem.Unsupported, "place", "no backup_target is selected, and the node has no backup location").
+			WithRemedy(`name one with -target, or have an operator declare the backup_target "default"`)
+	}
 	if len(k.Places) == 0 {
 		return "", problem.New(problem.Unsupported, "place", "the node has no backup location").
 			WithRemedy(`list directories or URLs in the agent's configuration: agent { backups = ["/srv/backups"] }`)
