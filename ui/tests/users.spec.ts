@@ -36,7 +36,8 @@ async function saveCodes(page) {
 }
 
 async function signInAgain(page, name) {
-  await button(page, "Sign out").click();
+  // The login form can appear before the page reloads, which would discard a login in progress.
+  await Promise.all([page.waitForEvent("load"), button(page, "Sign out").click()]);
   await fill(page, { "User name": name, Password: password });
   await button(page, "Sign in").click();
 }
