@@ -115,7 +115,7 @@ func (m *vmChecker) arch(job *berthv1.Job) {
 		m.reject("machine_version", `use the end of QEMU's name for the type, such as "9.2" for pc-q35-9.2; a microvm has no versions`, "invalid machine version %q", syntax.Clip(v))
 	}
 	if model := x.GetCpu().GetModel(); model != "" && !isInterpolated(model) && !cpuModel.MatchString(model) {
-		m.reject("cpu.model", `use QEMU's syntax, such as "EPYC-v4,-rdrand"`, "invalid CPU model %q", syntax.Clip(model))
+		m.reject("cpu.model", `use QEMU's syntax, such as "EPYC-Rome-v2,-rdrand"`, "invalid CPU model %q", syntax.Clip(model))
 	}
 	if x.GetCpu().GetNested() && (x.GetArch() == "arm64" || x.GetMachine() == "virt") {
 		m.reject("cpu.nested", "", "nested virtualization is supported only on amd64")

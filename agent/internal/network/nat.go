@@ -24,14 +24,11 @@ const natMTU = 1500
 // routesVM reports whether a task is a VM that gets a router. On a node without a usable bridge, a VM without
 // enforce_egress gets QEMU's user-mode network.
 func (h *Hook) routesVM(t *hook.Task) bool {
-	if !t.Group.BehindNAT() || t.Resolved.Stopped {
+	if !t.Group.BehindNAT() || t.Resolved.Stopped || !t.Driver.Has(drivers.CapNetwork) { // only a simulated driver lacks that
 		return false
 	}
-	if enforced := t.Group.GetEnforceEgress(); enforced || !t.Driver.Has(drivers.CapNetwork) {
-		return enforced // Setup refuses it if its driver cannot join the router's namespace
-	}
 	err := h.bridgeProblem()
-	if err == nil {
+	if err == nil || t.Group.GetEnforceEgress() {
 		return true
 	}
 	t.Event("user-mode network", "the guest can reach the node's loopback address, because the bridge is unavailable: "+err.Error())

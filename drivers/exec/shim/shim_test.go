@@ -57,7 +57,7 @@ func TestSpecRoundTrip(t *testing.T) {
 				Rlimits: []Rlimit{{Resource: 7, Value: rapid.Uint64().Draw(t, "limit")}}, OOMScoreAdj: rapid.IntRange(-1000, 1000).Draw(t, "oom"),
 			},
 			View: View{Rootfs: text.Draw(t, "rootfs"), Entries: texts.Draw(t, "entries"), Devices: []Device{{Path: "/dev/a", Block: true, Number: 7}},
-				Binds: []Bind{{Source: "/a", Path: text.Draw(t, "path"), Writable: true}}, ReadOnlyPaths: texts.Draw(t, "ro")},
+				Binds: []Bind{{Source: "/a", Path: text.Draw(t, "path"), Writable: true}}, ReadOnlyPaths: texts.Draw(t, "ro"), Hidden: texts.Draw(t, "hidden")},
 		}
 		got, ok := DecodeSpec(want.Encode())
 		if !ok || !reflect.DeepEqual(got, want) {

@@ -1,6 +1,7 @@
 package berthv1
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -64,8 +65,8 @@ func (a *Alloc) ShallowCopy() *Alloc {
 		Reschedules: a.GetReschedules(), RescheduleAfter: a.GetRescheduleAfter(),
 		Canary: a.GetCanary(), Health: a.GetHealth(), HealthTime: a.GetHealthTime(), Moved: a.GetMoved(), Incoming: a.GetIncoming(),
 		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(), Power: a.GetPower(),
-		VmPlatforms: a.GetVmPlatforms(),
-		CreateTime:  a.GetCreateTime(), ModifyTime: a.GetModifyTime(),
+		VmPlatforms: a.GetVmPlatforms(), ImexChannel: cmp.Or(a, &Alloc{}).ImexChannel,
+		CreateTime: a.GetCreateTime(), ModifyTime: a.GetModifyTime(),
 		CreateRevision: a.GetCreateRevision(), ModifyRevision: a.GetModifyRevision(), AssignRevision: a.GetAssignRevision(),
 	}
 }

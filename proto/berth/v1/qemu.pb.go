@@ -877,7 +877,7 @@ func (x *QemuNic) GetNetwork() string {
 // QemuCpu is the guest's CPU configuration.
 type QemuCpu struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// QEMU CPU model and flags, such as "EPYC-v4,-rdrand". Default: the features that the hosts of the node
+	// QEMU CPU model and flags, such as "EPYC-Rome-v2,-rdrand". Default: the features that the hosts of the node
 	// pool share, or all of the host's with hardware version 1.
 	Model string `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
 	// Number of vCPUs with shared cores. Default: the task's cpu, rounded up. With exclusive cores,

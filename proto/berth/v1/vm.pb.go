@@ -49,7 +49,7 @@ type VM struct {
 	Gpus uint32 `protobuf:"varint,15,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	// Model of the GPUs, with * as wildcard. Default: the size's.
 	GpuModel string `protobuf:"bytes,16,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`
-	// QEMU CPU model and flags, such as "EPYC-v4,-rdrand". Default: the features that the hosts of the node pool share.
+	// QEMU CPU model and flags, such as "EPYC-Rome-v2,-rdrand". Default: the features that the hosts of the node pool share.
 	CpuModel string `protobuf:"bytes,17,opt,name=cpu_model,json=cpuModel,proto3" json:"cpu_model,omitempty"`
 	// Let the guest run VMs of its own, on amd64.
 	Nested bool `protobuf:"varint,18,opt,name=nested,proto3" json:"nested,omitempty"`

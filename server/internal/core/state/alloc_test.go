@@ -27,6 +27,7 @@ import (
 func TestRowsKeepEveryField(t *testing.T) {
 	whole := &berthv1.Alloc{Id: idA}
 	fill(whole.ProtoReflect(), 0)
+	whole.ImexChannel = nil // it is only sent to agents
 	for _, one := range append([]*berthv1.Alloc{whole}, fieldByField(whole)...) {
 		s := New()
 		one.Id, one.NodeId = idA, "n"
