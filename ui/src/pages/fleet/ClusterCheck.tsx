@@ -49,9 +49,10 @@ export function CheckButton({ node }: { node?: string }) {
   const start = async () => {
     const stamp = new Date().toISOString().replace(/[-:]/g, "").replace("T", "-").slice(0, 15);
     const name = `${stamp}-${Math.random().toString(36).slice(2, 6).padEnd(4, "0")}`;
+    const spec: object = node ? { nodes: [node] } : {};
     await api.PUT("/v1/resources/{kind}/{name}", {
       params: { path: { kind, name } },
-      body: { spec: node ? { nodes: [node] } : {}, check: true },
+      body: { spec: { ...spec }, check: true },
     });
     navigate(resourceUrl({ kind, namespace: "", name }));
   };
