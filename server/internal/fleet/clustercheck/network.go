@@ -182,12 +182,12 @@ func networkRemedy(r probe.Result, tenant bool) string {
 }
 
 func describeThroughput(r *result, median float64) *result {
-	switch {
-	case r.outcome == berthv1.CheckResult_ok:
+	if r.outcome == berthv1.CheckResult_ok {
 		r.summary = formatRate(r.value)
-	case r.outcome == berthv1.CheckResult_slow:
+	}
+	if r.outcome == berthv1.CheckResult_slow {
 		r.summary, r.cause = formatRate(r.value)+" (slow)", fmt.Sprintf("its best throughput is %s, and that of most hosts %s", formatRate(r.value), formatRate(median))
-		r.then("check the speed and the errors of its link, and what else uses it")
+		r.remedy = "check the speed and the errors of its link, and what else uses it"
 	}
 	return r
 }
