@@ -48,7 +48,11 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 	if err := os.Chmod(string(dir), os.ModeSticky|0o733); err != nil {
 		return unavailable("preparing swtpm's socket", err)
 	}
-	defer func() { err = cmp.Or(err, os.Chmod(string(dir), 0o700)) }()
+	defer func() {
+		if restoreErr := os.Chmod(string(dir), 0o700); err == nil {
+			err = restoreErr
+		}
+	}()
 	p, err := start(dir, group, []*os.File{opened}, 0, program, []string{
 		"socket", "--tpm2", "--tpmstate", "dir=/proc/self/fd/3,mode=0666", "--ctrl", "type=unixio,path=" + machine.TPMSocket, "--terminate",
 		"--runas", strconv.Itoa(int(user.UID)),
@@ -76,7 +80,7 @@ const tpmLock = ".lock"
 // parent, so the descriptor is the only way in. The files get an owner unless that is -1, because swtpm changes the mode of
 // every file that it reads.
 func shareTPMState(dir string, owner int) (*os.File, error) {
-	if err := cmp.Or(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o777)); err != nil {
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o777)); err != nil {
 		return nil, err
 	}
 	entries, err := os.ReadDir(dir)

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -98,7 +97,10 @@ func canonical(sent *berthv1.Job) (*berthv1.Job, error) {
 	}
 	job := proto.CloneOf(sent.WithoutInjected())
 	clearServerSet(job)
-	if err := cmp.Or(specsecret.CheckComplete(job), invalid(jobspec.Validate(job))); err != nil {
+	if err := specsecret.CheckComplete(job); err != nil {
+		return nil, err
+	}
+	if err := invalid(jobspec.Validate(job)); err != nil {
 		return nil, err
 	}
 	job = jobspec.Canonicalize(job)

@@ -157,7 +157,10 @@ func (t *run) awaitRunning(ctx context.Context, job *berthv1.Job, previous strin
 			case a.GetPreviousAlloc() != previous:
 				continue
 			case a.Terminal() || !a.Wanted():
-				return "", cmp.Or(preempted(a), error(failed("%s", reasonOf(a))))
+				if err := preempted(a); err != nil {
+					return "", err
+				}
+				return "", failed("%s", reasonOf(a))
 			case a.GetStatus() == berthv1.Alloc_running && a.Ran():
 				running = a
 				return "", nil

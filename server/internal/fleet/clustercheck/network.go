@@ -1,7 +1,6 @@
 package clustercheck
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -64,8 +63,12 @@ func (t *run) testNetwork(ctx context.Context) {
 	}
 	s := t.between(ctx, nodes, func(a, b int) *result { return t.measure(ctx, running[a], running[b], tenant) })
 	for i, e := range running {
+		r := s.verdict(i)
+		if r == nil {
+			r = noPartner()
+		}
 		if slices.Contains(selected, e.node) {
-			t.record(ctx, rowNetwork, e.node, describeThroughput(cmp.Or(s.verdict(i), noPartner()), s.median))
+			t.record(ctx, rowNetwork, e.node, describeThroughput(r, s.median))
 		}
 	}
 	var jobs []*berthv1.Job
