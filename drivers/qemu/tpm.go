@@ -54,13 +54,13 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 		}
 	}()
 	p, err := start(dir, group, []*os.File{opened}, 0, program, []string{
-		"socket", "--tpm2", "--tpmstate", "dir=/proc/self/fd/3,mode=0666", "--ctrl", "type=unixio,path=" + machine.TPMSocket, "--terminate",
+		"socket", "--tpm2", "--tpmstate", "dir=/proc/self/fd/3,mode=0666", "--ctrl", "type=unixio,mode=0600,path=" + machine.TPMSocket, "--terminate",
 		"--runas", strconv.Itoa(int(user.UID)),
 	})
 	if err != nil {
 		return unavailable("starting swtpm", err)
 	}
-	for !exists(dir.path(machine.TPMSocket)) {
+	for !tpmSocketReady(dir.path(machine.TPMSocket)) {
 		select {
 		case <-p.done:
 			return explainAppArmor(problem.New(problem.Unavailable, "config.tpm", "swtpm failed to start: %s", cmp.Or(dir.logTail(), p.exitStatus())), dir, state)
@@ -70,6 +70,12 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 		}
 	}
 	return nil
+}
+
+// tpmSocketReady reports whether swtpm has set its socket's mode, which is its last use of the directory.
+func tpmSocketReady(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode().Perm() == 0o600
 }
 
 // tpmLock is the file that swtpm locks in its state directory. swtpm would create it for its own user only.
