@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"slices"
 	"time"
 
 	"github.com/coreos/go-iptables/iptables"
@@ -15,20 +16,37 @@ import (
 // exemptInterval is how often an address's exemption is checked, since other programs change the firewall.
 const exemptInterval = 10 * time.Second
 
-// natChains are the chains in which port mappings match all addresses of the node.
-var natChains = []string{"PREROUTING", "OUTPUT"}
-
 func firewallOf(address netip.Addr) (*iptables.IPTables, error) {
 	const lockSeconds = 2
 	family := map[bool]iptables.Protocol{true: iptables.ProtocolIPv4, false: iptables.ProtocolIPv6}[address.Is4()]
 	return iptables.New(iptables.IPFamily(family), iptables.Timeout(lockSeconds))
 }
 
-func exemption(address netip.Addr) []string {
-	return []string{"-d", address.String(), "-m", "comment", "--comment", "berth-load-balancer", "-j", "ACCEPT"}
+// rule is an iptables rule for the packets to one address.
+type rule struct {
+	table, chain string
+	// last places the rule at the end of its chain instead of the start.
+	last bool
+	spec []string
 }
 
-// exempt keeps port mappings, which may be another tenant's, from diverting an address's traffic.
+// exemptions returns the rules that leave an address's traffic to the sockets that are bound to it.
+func exemptions(address netip.Addr) []rule {
+	spec := func(rest ...string) []string {
+		return append([]string{"-d", address.String(), "-m", "comment", "--comment", "berth-load-balancer"}, rest...)
+	}
+	return []rule{
+		// Port mappings, which may be another tenant's, match all addresses of the node.
+		{"nat", "PREROUTING", false, spec("-j", "ACCEPT")},
+		{"nat", "OUTPUT", false, spec("-j", "ACCEPT")},
+		// So do the node's own listeners, such as sshd's. The match ignores those unless it has --nowildcard.
+		// Accepting a packet in this table does not bypass the host's firewall.
+		{"mangle", "INPUT", false, spec("-m", "socket", "-j", "ACCEPT")},
+		{"mangle", "INPUT", true, spec("-m", "socket", "--nowildcard", "-j", "DROP")},
+	}
+}
+
+// exempt keeps an address's traffic from port mappings and from the node's own services.
 // The caller holds hostMu.
 func (a *Announcer) exempt(key controller.Key, address netip.Addr) {
 	last := a.exempted[key]
@@ -36,9 +54,9 @@ func (a *Announcer) exempt(key controller.Key, address netip.Addr) {
 		return
 	}
 	a.exempted[key] = time.Now()
-	// A host that cannot have this rule cannot map ports either.
+	// A host that cannot have these rules cannot map ports either.
 	if err := insertExemption(address); err != nil && last.IsZero() && !errors.Is(err, exec.ErrNotFound) {
-		a.cfg.Log.Warn("cannot exempt a load balancer's address from port mappings", "address", address, "error", err)
+		a.cfg.Log.Warn("cannot exempt a load balancer's address from port mappings and the node's services", "address", address, "error", err)
 	}
 }
 
@@ -47,9 +65,14 @@ func insertExemption(address netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	for _, chain := range natChains {
-		if err := t.InsertUnique("nat", chain, 1, exemption(address)...); err != nil {
-			return fmt.Errorf("chain %s: %w", chain, err)
+	for _, r := range exemptions(address) {
+		if r.last {
+			err = t.AppendUnique(r.table, r.chain, r.spec...)
+		} else {
+			err = t.InsertUnique(r.table, r.chain, 1, r.spec...)
+		}
+		if err != nil {
+			return fmt.Errorf("chain %s of table %s: %w", r.chain, r.table, err)
 		}
 	}
 	return nil
@@ -58,8 +81,8 @@ func insertExemption(address netip.Addr) error {
 // deleteExemption ignores errors: a remaining rule matches only an address that the node no longer has.
 func deleteExemption(address netip.Addr) {
 	if t, err := firewallOf(address); err == nil {
-		for _, chain := range natChains {
-			_ = t.DeleteIfExists("nat", chain, exemption(address)...)
+		for _, r := range slices.Backward(exemptions(address)) {
+			_ = t.DeleteIfExists(r.table, r.chain, r.spec...)
 		}
 	}
 }
