@@ -195,7 +195,7 @@ func (r *gatewayRenderer) instances(e *berthv1.GatewayExport) map[netip.AddrPort
 	all := map[netip.AddrPort]*berthv1.ServiceInstance{}
 	for _, i := range r.gateway.Instances[e.GetNamespace()+"/"+e.GetName()] {
 		onNetwork := i.GetNetwork() == r.gateway.Network || slices.ContainsFunc(i.GetAddresses(), func(a *berthv1.TenantAddress) bool { return a.GetNetwork() == r.gateway.Network })
-		if a := (&Input{Network: r.gateway.Network}).address(i); a.IsValid() && i.GetReady() && onNetwork {
+		if a := (&Input{Network: r.gateway.Network}).address(i); a.IsValid() && i.GetReady() && onNetwork && serves(i, "tcp") {
 			all[a] = i
 		}
 	}

@@ -245,6 +245,18 @@ func TestInstanceAddresses(t *testing.T) {
 	}
 }
 
+func TestRoutesUseOnlyGrantedProtocols(t *testing.T) {
+	in := &Input{Instances: map[string][]*berthv1.ServiceInstance{"web": {
+		{AllocId: "tcp", OnlyProtocol: "tcp", Address: "192.0.2.1", Port: 6081, Ready: true},
+		{AllocId: "udp", OnlyProtocol: "udp", Address: "192.0.2.1", Port: 9100, Ready: true},
+	}}}
+	for _, protocol := range []string{"tcp", "udp"} {
+		if servers, _ := in.servers(&berthv1.Route{Service: "web"}, protocol); len(servers) != 1 || servers[0].AllocID != protocol {
+			t.Errorf("servers of a %s route: %v", protocol, servers)
+		}
+	}
+}
+
 func TestUnweightedArchitectureIsTheFallback(t *testing.T) {
 	route := &berthv1.Route{Service: "web", ArchWeights: map[string]uint32{"arm64": 1}}
 	for _, armReady := range []bool{true, false} {
@@ -252,7 +264,7 @@ func TestUnweightedArchitectureIsTheFallback(t *testing.T) {
 			{AllocId: "arm", Arch: "arm64", Address: "192.0.2.1", Port: 80, Ready: armReady},
 			{AllocId: "amd", Arch: "amd64", Address: "192.0.2.2", Port: 80, Ready: true},
 		}}}
-		if servers, _ := in.servers(route); len(servers) != 1 || (servers[0].AllocID == "arm") != armReady {
+		if servers, _ := in.servers(route, "tcp"); len(servers) != 1 || (servers[0].AllocID == "arm") != armReady {
 			t.Errorf("arm64 ready: %t; servers: %v", armReady, servers)
 		}
 	}

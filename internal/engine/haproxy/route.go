@@ -45,7 +45,7 @@ func (r *renderer) slot(l *berthv1.Listener, name string, s Slot, label string) 
 	}
 	b := Backend{Name: name, Route: route, HTTP: isHTTP(l), meshTLS: r.tls, tls: r.backendTLS(route), retired: s.State == retired}
 	if s.State != free {
-		servers, err := r.in.servers(route)
+		servers, err := r.in.servers(route, "tcp")
 		r.fail(err)
 		b.Servers = servers
 		r.setVariable(b.standbyVariable(), fmt.Sprintf("bool(%t)", b.hasStandby()))

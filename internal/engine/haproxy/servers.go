@@ -62,11 +62,11 @@ type share struct {
 	fraction float64
 }
 
-// servers returns a route's servers, sorted by name.
-func (in *Input) servers(route *berthv1.Route) ([]Server, error) {
+// servers returns a route's servers for the protocol "tcp" or "udp", sorted by name.
+func (in *Input) servers(route *berthv1.Route, protocol string) ([]Server, error) {
 	byName := map[string]share{}
 	for _, b := range traffickind.RouteBackends(route) {
-		shares := in.instanceShares(b, route.GetArchWeights())
+		shares := in.instanceShares(b, protocol, route.GetArchWeights())
 		for _, text := range b.GetAddresses() {
 			address, err := netip.ParseAddrPort(text)
 			if err != nil || address.Addr().Zone() != "" || address.Port() == 0 {
@@ -107,11 +107,12 @@ func (in *Input) servers(route *berthv1.Route) ([]Server, error) {
 
 // instanceShares divides a backend's traffic among its instances. Without a ready instance, all of
 // it goes to the standby instance that is woken first.
-func (in *Input) instanceShares(b *berthv1.RouteBackend, archWeights map[string]uint32) []share {
+func (in *Input) instanceShares(b *berthv1.RouteBackend, protocol string, archWeights map[string]uint32) []share {
 	var stable, canaries, standby []*berthv1.ServiceInstance
 	var percent uint32
 	for _, i := range in.Instances[b.GetService()] {
 		switch {
+		case !serves(i, protocol):
 		case !in.address(i).IsValid(), i.GetMesh() && (in.SVID == nil || !isName(verifyHost(i))), b.GetTag() != "" && !slices.Contains(i.GetTags(), b.GetTag()):
 		case i.GetReady():
 			stable = append(stable, i)
@@ -153,6 +154,11 @@ func (in *Input) divide(instances []*berthv1.ServiceInstance, fraction float64, 
 		}, fraction * part})
 	}
 	return shares
+}
+
+// serves reports whether an instance's port is its own for a protocol.
+func serves(i *berthv1.ServiceInstance, protocol string) bool {
+	return i.GetOnlyProtocol() == "" || i.GetOnlyProtocol() == protocol
 }
 
 func verifyHost(i *berthv1.ServiceInstance) string {

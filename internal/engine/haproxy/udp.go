@@ -57,4 +57,6 @@ func RelayHealthTarget(spec *berthv1.LoadBalancer) uint32 {
 }
 
 // RelayServers returns the servers of a UDP route, which are chosen and weighted like those of any other.
-func (in *Input) RelayServers(route *berthv1.Route) ([]Server, error) { return in.servers(route) }
+func (in *Input) RelayServers(route *berthv1.Route) ([]Server, error) {
+	return in.servers(route, "udp")
+}

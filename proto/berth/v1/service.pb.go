@@ -532,7 +532,10 @@ type ServiceInstance struct {
 	// CPU architecture of the node. Set only in answers to agents.
 	Arch string `protobuf:"bytes,45,opt,name=arch,proto3" json:"arch,omitempty"`
 	// The instance accepts mutual TLS from the service mesh. Set only in answers to agents.
-	Mesh          bool `protobuf:"varint,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
+	Mesh bool `protobuf:"varint,250,opt,name=mesh,proto3" json:"mesh,omitempty"`
+	// "tcp" or "udp" if a tenant's instance has its node's port only for that protocol. With the other, the port may be
+	// one of the node's own. Set only in answers to agents.
+	OnlyProtocol  string `protobuf:"bytes,46,opt,name=only_protocol,json=onlyProtocol,proto3" json:"only_protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -763,6 +766,13 @@ func (x *ServiceInstance) GetMesh() bool {
 	return false
 }
 
+func (x *ServiceInstance) GetOnlyProtocol() string {
+	if x != nil {
+		return x.OnlyProtocol
+	}
+	return ""
+}
+
 // TenantAddress is an IP address on a tenant network.
 type TenantAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -875,7 +885,7 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\apending\x10\x00\x12\v\n" +
 	"\apassing\x10\x01\x12\v\n" +
 	"\afailing\x10\x02\x12\v\n" +
-	"\aunknown\x10\x03\"\xc2\a\n" +
+	"\aunknown\x10\x03\"\xed\a\n" +
 	"\x0fServiceInstance\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x19\n" +
@@ -906,7 +916,8 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"\astandby\x18+ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
 	"\x0ecanary_percent\x18, \x01(\rB\x04\xf0\xe0\x18\x03R\rcanaryPercent\x12\x18\n" +
 	"\x04arch\x18- \x01(\tB\x04\xf0\xe0\x18\x03R\x04arch\x12\x19\n" +
-	"\x04mesh\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x04mesh\x1a7\n" +
+	"\x04mesh\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x04mesh\x12)\n" +
+	"\ronly_protocol\x18. \x01(\tB\x04\xf0\xe0\x18\x05R\fonlyProtocol\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"C\n" +

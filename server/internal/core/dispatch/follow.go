@@ -206,7 +206,7 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 		k.VirtualIp = stableInstance(view, t.Service)
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
 			sent := withoutChecks(i)
-			sent.Arch, sent.Mesh = view.Node(i.GetNodeId()).GetArch(), isMeshed(view, i)
+			sent.Arch, sent.Mesh, sent.OnlyProtocol = view.Node(i.GetNodeId()).GetArch(), isMeshed(view, i), onlyProtocol(view, i)
 			k.Instances = append(k.Instances, sent)
 		}
 		k.Route = traffickind.ServiceRoute.Spec(view.Resource(routeRef(t.Service)))
@@ -233,6 +233,29 @@ func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 		k.Variable = view.Variable(t.Variable.GetNamespace(), t.Variable.GetVariable())
 	}
 	return k
+}
+
+// onlyProtocol returns the value of ServiceInstance.only_protocol.
+func onlyProtocol(view *state.View, i *berthv1.ServiceInstance) string {
+	group := view.JobVersion(i.GetNamespace(), i.GetJob(), i.GetJobVersion()).GroupNamed(i.GetGroup())
+	if !group.GetEnforceEgress() || i.GetNetwork() != "" {
+		return ""
+	}
+	return grantedProtocol(view.Alloc(i.GetAllocId()).GetAssignment().GetPorts(), i.GetPort())
+}
+
+// grantedProtocol returns the protocol for which a node's port is granted, or "" for both or neither.
+func grantedProtocol(grants []*berthv1.PortGrant, port uint32) string {
+	var protocols []string
+	for _, p := range grants {
+		if r := p.Range(); uint32(r.First) <= port && port <= uint32(r.Last) {
+			protocols = append(protocols, r.Protocols()...)
+		}
+	}
+	if protocols = slices.Compact(protocols); len(protocols) == 1 {
+		return protocols[0]
+	}
+	return ""
 }
 
 // offerNode fills in n if it is the first or a ready node, and reports whether it is ready.
