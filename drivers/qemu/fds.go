@@ -147,7 +147,8 @@ func (h *fdPasser) passFiles(ctx context.Context, node map[string]any, direct bo
 func (h *fdPasser) passTap(ctx context.Context, netdev map[string]any) error {
 	queues, _ := netdev["queues"].(float64)
 	name, _ := netdev["ifname"].(string)
-	err := h.passQueues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name) })
+	header := netdev["vnet_hdr"] != false
+	err := h.passQueues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name, header) })
 	if err == nil && netdev["vhost"] == true {
 		err = h.passQueues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
 	}
@@ -185,7 +186,7 @@ func openTenantTaps(m *machine.Machine, first int) (files []*os.File, fds map[st
 			continue
 		}
 		for range p.Queues() {
-			f, err := network.OpenTap(p.Tap)
+			f, err := network.OpenTap(p.Tap, true)
 			if err != nil {
 				return files, nil, fmt.Errorf("opening interface %s: %w", p.Tap, err)
 			}

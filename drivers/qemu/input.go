@@ -86,7 +86,7 @@ func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machi
 	for i, n := range nics {
 		nic := machine.Nic{Config: n, MAC: cmp.Or(n.GetMac(), machine.MAC(uuid, n.GetName()))}
 		if network.HasRouter(t, n) {
-			nic.Tap = nodenet.TapName(t.ID, n.GetName())
+			nic.Tap, nic.Vhost = nodenet.TapName(t.ID, n.GetName()), exists("/dev/vhost-net")
 		}
 		switch n.GetMode() {
 		case "bridge":

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -62,6 +63,31 @@ func TestTenantQueuesFollowTheHardware(t *testing.T) {
 		}
 		if got := m.Queues("default"); got != c.want {
 			t.Errorf("%+v: %d queues", c, got)
+		}
+	}
+}
+
+func TestNATOffloadsFollowTheHardware(t *testing.T) {
+	build := func(version uint32, tap string) *Machine {
+		in := plain()
+		in.Hardware.Version, in.Nics[0].Tap, in.Nics[0].Vhost = version, tap, true
+		m, err := Build(*in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m
+	}
+	for version, offloads := range map[uint32]bool{1: false, 2: true} {
+		routed, userMode := build(version, "tap0"), build(version, "")
+		netdev := string(routed.Part(NicID("default")).Args[0].Value)
+		if strings.Contains(netdev, `"vnet_hdr":false`) == offloads || strings.Contains(netdev, `"vhost":true`) != offloads {
+			t.Errorf("version %d has %s", version, netdev)
+		}
+		if _, err := userMode.Like(routed); (err != nil) != offloads {
+			t.Errorf("migrating version %d to the user-mode network: %v", version, err)
+		}
+		if _, err := routed.Like(userMode); err != nil {
+			t.Errorf("migrating version %d to a router: %v", version, err)
 		}
 	}
 }

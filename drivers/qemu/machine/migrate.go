@@ -64,8 +64,8 @@ func (m *Machine) useLocalBackend(p *Part) error {
 			WithRemedy("migrate after the guest has released it")
 	}
 	if local.NoOffloads && !p.NoOffloads {
-		return problem.New(problem.Conflict, "", "%s uses offloads, which this node's userspace datapath does not support", p.ID).
-			WithRemedy("migrate to a node with the kernel datapath, or restart the VM on this node")
+		return problem.New(problem.Conflict, "", "%s uses offloads, which this node's userspace networking does not support", p.ID).
+			WithRemedy("migrate to a node with the kernel datapath and a working bridge, or restart the VM on this node")
 	}
 	p.Tap = local.Tap
 	isDevice := func(a Arg) bool { return a.Option == "device" }

@@ -47,13 +47,8 @@ func (b *builder) nics(c *cpus) error {
 			b.part.Tap, b.part.NoOffloads = n.Tap, n.NoOffloads
 			err = b.tap(n, id, i, queues)
 		default:
-			if n.Tap != "" {
-				// Without the header, the device has the features and the state that it has with QEMU's user-mode network.
-				b.netdev(props{{"type", "tap"}, {"id", id}, {"ifname", n.Tap}, {"script", "no"}, {"downscript", "no"}, {"vnet_hdr", false}})
-				break
-			}
-			err = b.userNetdev(id, i, !forwarded)
-			forwarded = true
+			err = b.nat(n, id, i, !forwarded)
+			forwarded = forwarded || n.Tap == ""
 		}
 		if err == nil {
 			err = b.nic(n, id, i, queues)
@@ -94,6 +89,21 @@ func (b *builder) nic(n *Nic, id string, i, queues int) error {
 		return b.integratedDevice(p)
 	}
 	return b.pluggableDevice(p, -1)
+}
+
+// nat emits the netdev of an interface in mode "user": the tap of its router, or else QEMU's user-mode network.
+func (b *builder) nat(n *Nic, id string, i int, forward bool) error {
+	offloads := b.in.Hardware.Version > berthv1.OriginalHardware
+	switch {
+	case n.Tap == "":
+		b.part.NoOffloads = offloads
+		return b.userNetdev(id, i, forward)
+	case offloads:
+		return b.tap(n, id, i, 1)
+	}
+	// Without the header, the device has the features and the state that it has with QEMU's user-mode network.
+	b.netdev(props{{"type", "tap"}, {"id", id}, {"ifname", n.Tap}, {"script", "no"}, {"downscript", "no"}, {"vnet_hdr", false}})
+	return nil
 }
 
 // userNetdev emits a user-mode (NAT) netdev.

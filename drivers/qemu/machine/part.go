@@ -26,7 +26,8 @@ type Part struct {
 	Volume *AttachedVolume `json:"volume,omitempty"`
 	// Down means that an interface's link is down.
 	Down bool `json:"down,omitempty"`
-	// Tap is the host device of an interface on a tenant network. NoOffloads is as in Nic.
+	// Tap is the host device of an interface on a tenant network. NoOffloads is as in Nic, and is also
+	// set if QEMU's user-mode network lacks the offloads of the VM's hardware version.
 	Tap        string `json:"tap,omitempty"`
 	NoOffloads bool   `json:"no_offloads,omitempty"`
 	// Args create the backends and then the device. A multi-function part has one device per

@@ -177,26 +177,26 @@ func RemoveLinks(names []string) error {
 	return errors.Join(errs...)
 }
 
-// OpenTap opens a queue of an existing tap.
-func OpenTap(name string) (*os.File, error) {
-	f, err := openTap(name, true)
+// OpenTap opens a queue of an existing tap. header selects the virtio header, which offloads need.
+func OpenTap(name string, header bool) (*os.File, error) {
+	flags := uint16(unix.IFF_TAP | unix.IFF_NO_PI)
+	if header {
+		flags |= unix.IFF_VNET_HDR
+	}
+	f, err := openTap(name, flags|unix.IFF_MULTI_QUEUE)
 	if errors.Is(err, unix.EINVAL) { // the flag must be the one that the tap was created with
-		return openTap(name, false)
+		return openTap(name, flags)
 	}
 	return f, err
 }
 
-func openTap(name string, multiQueue bool) (*os.File, error) {
+func openTap(name string, flags uint16) (*os.File, error) {
 	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
 	request, err := unix.NewIfreq(name)
 	if err == nil {
-		flags := uint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
-		if multiQueue {
-			flags |= unix.IFF_MULTI_QUEUE
-		}
 		request.SetUint16(flags)
 		err = unix.IoctlIfreq(int(f.Fd()), unix.TUNSETIFF, request)
 	}
