@@ -37,7 +37,7 @@ for runtime in python:py node:js; do
 	prints '"hello": ?"you"' call "$name" '/?name=you'
 	show berth pack upgrade "$name" -set-file source="handler.${runtime#*:}"
 	for framing in 'X-Unused: 1' 'Transfer-Encoding: chunked'; do
-		call "$name" '/a/b?q=x%20y' -i -d '{"n":5}' -H "$framing" >response
+		call "$name" '/a/b?q=x%20y' --http1.1 -i -d '{"n":5}' -H "$framing" >response
 		for line in 'HTTP/1.1 201' 'x-path: /a/b' 'set-cookie: b=2' '7 5 x y say "hi" {{ ${x} }}'; do grep -iF "$line" response || fail "$(cat response)"; done
 	done
 	prints 'the function failed' call "$name" / -d 'not JSON'
