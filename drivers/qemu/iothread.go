@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// The driver gives no disk an I/O thread before machine.IOThreadVersion, but earlier releases did. This file protects
+// The driver assigns no I/O thread to a disk before machine.IOThreadVersion, but earlier releases did. This file protects
 // the VMs that they started.
 
 // hasEarlierIOThreads reports whether an earlier release launched a QEMU with I/O threads.

@@ -93,7 +93,7 @@ func (a *attachment) addPort() error {
 	return errors.Join(netlink.LinkSetHairpin(port, true), netlink.LinkSetUp(port))
 }
 
-// configureInterface gives the calling thread's namespace its addresses and default routes.
+// configureInterface sets the addresses and default routes of the calling thread's namespace.
 func configureInterface(addresses []netip.Prefix) error {
 	link, err := netlink.LinkByName(bridgeInterface)
 	if err != nil {

@@ -24,7 +24,7 @@ const (
 	firstUnprivilegedPort = 1024
 )
 
-// addUserNamespaces is the admission step that gives the containers of tenants and projects a user namespace.
+// addUserNamespaces is the admission step that puts the containers of tenants and projects in a user namespace.
 func addUserNamespaces(ctx context.Context, s *feature.Submission) (err error) {
 	namespace := s.Job.GetNamespace()
 	tenant := rpc.PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0 || s.View.Namespace(namespace).GetTemplate() != ""

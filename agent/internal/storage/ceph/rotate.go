@@ -38,7 +38,7 @@ func hasOldKey(m *berthv1.CephMember, keyringPath string) bool {
 	return keyTypeOf(m) == cephx.AES256K && key != "" && cephx.TypeOf(key) == cephx.AES
 }
 
-// renewKey gives a daemon that is not running a new key, if it has an old one.
+// renewKey replaces the key of a daemon that is not running, if the key has the old type.
 func (h *Host) renewKey(ctx context.Context, m *berthv1.CephMember, d hostDaemon) (err error) {
 	if !hasOldKey(m, d.keyring) {
 		return nil

@@ -31,7 +31,7 @@ func (a *applier) withGPUFractions(node *berthv1.Node) *berthv1.Node {
 	})
 }
 
-// assignIMEXChannel gives the namespace of a job with GPUs the lowest channel that no namespace has. Channel 0,
+// assignIMEXChannel assigns the lowest unused channel to the namespace of a job with GPUs. Channel 0,
 // which all namespaces shared before gpuLevel, stays with the default namespace.
 func (a *applier) assignIMEXChannel(job *berthv1.Job) {
 	if a.FeatureLevel() < gpuLevel || !requestsGPUs(job) {

@@ -13,7 +13,7 @@ func (r Rule) Local() Rule { r.IsLocal = true; return r }
 // Idempotent marks a write that is safe to repeat when its outcome is unknown.
 func (r Rule) Idempotent() Rule { r.IsIdempotent = true; return r }
 
-// Transfer gives a longer default timeout to a method that reads or writes whole backups or volumes.
+// Transfer sets a longer default timeout for a method that reads or writes whole backups or volumes.
 func (r Rule) Transfer() Rule { r.IsTransfer = true; return r }
 
 // Computing charges the call's duration to the tenant's share as CPU time. Queries do not need it,

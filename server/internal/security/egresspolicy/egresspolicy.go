@@ -73,7 +73,7 @@ func run(ctx context.Context, h *feature.Host) {
 	c.Run(ctx)
 }
 
-// create gives a secured cluster an empty policy. An unsecured cluster has no tenants.
+// create stores an empty policy in a secured cluster. An unsecured cluster has no tenants.
 func create(ctx context.Context, h *feature.Host, view *state.View) (again time.Duration, _ error) {
 	switch {
 	case view.Authority() == nil:

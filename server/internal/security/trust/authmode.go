@@ -67,7 +67,7 @@ func (s *Service) enforce(ctx context.Context, on bool) error {
 	return err
 }
 
-// addDefaultLimits gives a cluster that is secured later the limits that a new one starts with, unless it has its own.
+// addDefaultLimits stores a new cluster's limits in a cluster that is secured later, unless it has its own.
 func (s *Service) addDefaultLimits(ctx context.Context) error {
 	limits := securitykind.DefaultLimits
 	ref := limits.Ref("", limits.FixedName)

@@ -8,7 +8,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
-// enforceEgress gives the job of a tenant's VM enforce_egress. A VM that is running without it gets it while it is
+// enforceEgress sets enforce_egress in the job of a tenant's VM. A VM that is running without it gets it while it is
 // stopped, so that an upgrade does not cut its connections. The other owned jobs run Berth's own programs.
 func enforceEgress(view *state.View, r *berthv1.Resource, job *berthv1.Job) *berthv1.Job {
 	if view.FeatureLevel() < securitykind.EgressPolicy.Since || !slices.ContainsFunc(job.GetGroups()[0].GetTasks(), (*berthv1.Task).HasNetworkStack) {
