@@ -86,7 +86,7 @@ func TestNATOffloadsFollowTheHardware(t *testing.T) {
 		if _, err := userMode.Like(routed); (err != nil) != offloads {
 			t.Errorf("migrating version %d to the user-mode network: %v", version, err)
 		}
-		if _, err := routed.Like(userMode); err != nil {
+		if _, err := routed.Like(userMode); (err != nil) != offloads {
 			t.Errorf("migrating version %d to a router: %v", version, err)
 		}
 	}

@@ -67,6 +67,10 @@ func (m *Machine) useLocalBackend(p *Part) error {
 		return problem.New(problem.Conflict, "", "%s uses offloads, which this node's userspace networking does not support", p.ID).
 			WithRemedy("migrate to a node with the kernel datapath and a working bridge, or restart the VM on this node")
 	}
+	if p.hasUserNetwork() && !local.hasUserNetwork() {
+		return problem.New(problem.Conflict, "", "%s uses QEMU's user-mode network, but would have a NAT router on this node", p.ID).
+			WithRemedy("restart the VM on this node")
+	}
 	p.Tap = local.Tap
 	isDevice := func(a Arg) bool { return a.Option == "device" }
 	if p.isDrive() { // the device's arguments depend on whether it has a medium
@@ -77,6 +81,14 @@ func (m *Machine) useLocalBackend(p *Part) error {
 	p.Args = append(slices.DeleteFunc(slices.Clone(local.Args), isDevice),
 		slices.DeleteFunc(p.Args, func(a Arg) bool { return !isDevice(a) })...)
 	return nil
+}
+
+// hasUserNetwork reports whether the part has a netdev of the type "user", whose state migrates.
+func (p *Part) hasUserNetwork() bool {
+	return slices.ContainsFunc(p.Args, func(a Arg) bool {
+		var v struct{ Type string }
+		return a.Option == "netdev" && json.Unmarshal(a.Value, &v) == nil && v.Type == "user"
+	})
 }
 
 // Queues returns an interface's number of queue pairs. A tap that QEMU opens by its name must be

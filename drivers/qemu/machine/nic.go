@@ -103,6 +103,8 @@ func (b *builder) nat(n *Nic, id string, i int, forward bool) error {
 	}
 	// Without the header, the device has the features and the state that it has with QEMU's user-mode network.
 	b.netdev(props{{"type", "tap"}, {"id", id}, {"ifname", n.Tap}, {"script", "no"}, {"downscript", "no"}, {"vnet_hdr", false}})
+	// That network adds a section to a migration and to a snapshot's memory, and QEMU refuses a section without an owner.
+	b.netdev(props{{"type", "user"}, {"id", id + ".unused"}, {"restrict", true}})
 	return nil
 }
 
