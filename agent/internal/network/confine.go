@@ -156,13 +156,18 @@ func (c *confinement) save(b *bridge) error {
 // queries them for it.
 func (c *confinement) checkNameServers(t *hook.Task, a *attachment) error {
 	for _, server := range customServers(t, a) {
-		local := slices.Contains(localAddresses(), server.Addr()) || slices.ContainsFunc(a.Bridge.Subnets, func(p netip.Prefix) bool { return p.Contains(server.Addr()) })
-		if t.Group.GetEnforceEgress() && (local || !c.rules().Allows(server)) {
+		if !c.mayQuery(t, a, server) {
 			return problem.New(problem.Invalid, "network.dns.servers", "the VM may not reach the name server %s", server).
 				WithRemedy("use another server, or ask an operator to add it to allow_addresses in the egress_policy")
 		}
 	}
 	return nil
+}
+
+// mayQuery reports whether the node may query a name server for a VM on the bridge.
+func (c *confinement) mayQuery(t *hook.Task, a *attachment, server netip.AddrPort) bool {
+	local := slices.Contains(localAddresses(), server.Addr()) || slices.ContainsFunc(a.Bridge.Subnets, func(p netip.Prefix) bool { return p.Contains(server.Addr()) })
+	return !t.Group.GetEnforceEgress() || !local && c.rules().Allows(server)
 }
 
 // RunConfinement applies changes of the egress policy and of the cluster's published ports until ctx is

@@ -34,6 +34,8 @@ type lease struct {
 // serveGuest serves DHCP and DNS to a VM, and takes its DNS over from an earlier standby process.
 func (h *Hook) serveGuest(t *hook.Task, a *attachment) error {
 	l := &lease{address: a.Network.Addresses[0], hostname: a.Network.Hostname, conf: resolvConfFor(t, a), endpoint: endpointOf(t, a)}
+	// A running VM may get enforce_egress, or lose an exception, after checkNameServers has accepted its servers.
+	l.endpoint.Servers = slices.DeleteFunc(l.endpoint.Servers, func(s netip.AddrPort) bool { return !h.confinement.mayQuery(t, a, s) })
 	if h.names != nil {
 		l.conf.servers = []netip.AddrPort{l.endpoint.Address}
 	}

@@ -111,10 +111,13 @@ func (h *Hook) create(ctx context.Context, t *hook.Task) (*attachment, error) {
 
 // Recover resumes DNS, DHCP and the repair of the firewall for the allocation.
 func (h *Hook) Recover(ctx context.Context, t *hook.Task) error {
+	resume := h.Update
 	if a, _ := h.load(&t.Alloc); a != nil && a.Tenant != nil {
 		return h.recoverTenant(t, a)
+	} else if a != nil && a.NAT && a.BootID != t.Node.GetBootId() {
+		resume = h.Setup // a suspended VM outlives a reboot, but its router does not
 	}
-	_, err := h.Update(ctx, t)
+	_, err := resume(ctx, t)
 	return err
 }
 
