@@ -42,6 +42,8 @@ func mapMount(ctx context.Context, s *stage.Stage, m drivers.Mount) (string, err
 	}
 	if errors.Is(err, exec.ErrNotFound) {
 		return "", problem.New(problem.Unavailable, "volume_mount", "%s", mountProblem())
+	} else if errors.Is(err, stage.ErrOffset) {
+		return "", problem.New(problem.Unavailable, "volume_mount", "%w; install bindfs 1.14%s", err, orRoot)
 	} else if err != nil {
 		return "", unavailable("mapping the owners of "+m.Destination, err)
 	}

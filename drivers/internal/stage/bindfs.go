@@ -27,6 +27,9 @@ const (
 	bindfsTimeout = time.Minute
 )
 
+// ErrOffset means that the installed bindfs refuses the IDs of the user namespace.
+var ErrOffset = errors.New("bindfs cannot shift the owners")
+
 func (s *Stage) bindfs(ctx context.Context, source string, attr unix.MountAttr) (string, error) {
 	info, err := os.Stat(source)
 	if err != nil {
@@ -58,7 +61,7 @@ func (s *Stage) bindfs(ctx context.Context, source string, attr unix.MountAttr) 
 		return "", err
 	}
 	if _, err := os.Stat(target); err != nil { // some versions mount, and then refuse IDs from 2^31 on
-		return "", fmt.Errorf("bindfs cannot shift the owners by %s: %w", offset, err)
+		return "", fmt.Errorf("%w by %s: %w", ErrOffset, offset, err)
 	}
 	if file == "" {
 		return target, nil
