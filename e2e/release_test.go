@@ -56,6 +56,19 @@ func TestReleaseUpgrade(t *testing.T) {
 	runPackTest(t, "testdata/release/upgrade.sh", "BERTH_BINARY="+released(), "BERTH_TEST_UPGRADE="+filepath.Join(bin, "berth"))
 }
 
+// TestReleaseUpgradeOldDefaults upgrades a cluster whose tenant runs workloads under the last release's defaults.
+func TestReleaseUpgradeOldDefaults(t *testing.T) {
+	inputs := releaseInputs(t)
+	if released() == "" {
+		t.Skip("BERTH_RELEASED_BINARY is not set")
+	}
+	const probe = "i=0; while sleep 1; do i=$((i + 1)); echo probe $i $(timeout 2 wget -qO- http://10.0.2.2:8001/ 2>&1); done"
+	if err := guest.For(t, runtime.GOARCH).Disk(t.Context(), filepath.Join(inputs, "probe.img"), "net", probe); err != nil {
+		t.Fatal(err)
+	}
+	runPackTest(t, "testdata/release/old_defaults.sh", "BERTH_BINARY="+released(), "BERTH_TEST_UPGRADE="+filepath.Join(bin, "berth"))
+}
+
 // TestReleaseSoak checks that an hour of churn does not make the daemons grow.
 func TestReleaseSoak(t *testing.T) {
 	suite.Release(t)
