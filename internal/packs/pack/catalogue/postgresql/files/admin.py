@@ -12,7 +12,7 @@ from common import ARCHIVE, CERT, FORMAT, INDEX, NAME, RUN, call, issue_certific
 
 
 def patroni(path: str, body: dict[str, object] | None = None) -> str:
-    address = json.loads((RUN / "patroni.yml").read_text())["restapi"]["listen"]
+    address = json.loads((RUN / "patroni.yml").read_text())["restapi"]["connect_address"]
     return call(f"https://{address}{path}", body, timeout=600).decode()
 
 

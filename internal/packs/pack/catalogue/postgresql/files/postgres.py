@@ -114,6 +114,9 @@ def may_bootstrap() -> bool:
 def config(bootstrap: bool) -> dict[str, Any]:
     host = f"[{ADDRESS}]" if ":" in ADDRESS else ADDRESS
     api = f"{host}:{PORTS['patroni']}"
+    wildcard = "[::]" if ":" in ADDRESS else "0.0.0.0"
+    # On the node's bridge, the advertised address is the node's.
+    listen = api if os.environ.get("BERTH_ALLOC_IP", ADDRESS) == ADDRESS else f"{wildcard}:{PORTS['patroni']}"
     first_start = {"dcs": shared_config(), "method": "pack", "pack": {"command": "python3 /local/bootstrap.py", "no_params": True}}
     own_rules = [
         "local all postgres trust",
@@ -133,7 +136,7 @@ def config(bootstrap: bool) -> dict[str, Any]:
         "tags": {"nofailover": INDEX >= VOTERS, "nosync": INDEX >= VOTERS},
         "etcd3": {"hosts": ETCD, "use_proxies": True, "protocol": "https", "cacert": CA, "cert": CERT, "key": CERT},
         # Only requests that change something need a client certificate.
-        "restapi": {"listen": api, "connect_address": api, "certfile": CERT, "keyfile": CERT, "cafile": CA, "verify_client": "optional"},
+        "restapi": {"listen": listen, "connect_address": api, "certfile": CERT, "keyfile": CERT, "cafile": CA, "verify_client": "optional"},
         "ctl": {"cacert": CA, "certfile": CERT, "keyfile": CERT},
         "watchdog": {"mode": "off"},
         **({"bootstrap": first_start} if bootstrap else {}),
