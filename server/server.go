@@ -236,7 +236,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	group.Go(func() error {
 		s.telemetry.Run(serving, telemetry.Config{
-			DataDir: s.cfg.Consensus.DataDir, Peers: s.cluster.usagePeers, ClusterID: s.store.ClusterID, Log: s.log.With("part", "telemetry"),
+			DataDir: s.cfg.Consensus.DataDir, ClusterID: s.store.ClusterID, Log: s.log.With("part", "telemetry"),
 		})
 		return nil
 	})

@@ -2,21 +2,44 @@ package history
 
 import (
 	"context"
-	"maps"
 	"time"
 
-	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/history/journal"
 )
 
 const (
 	copyTimeout = 30 * time.Second
-	// maxCopyDelay is the longest interval between attempts. A server that has the records may be down.
-	maxCopyDelay = time.Minute
 	// maxAnswers is how often a server is asked for records that it lacks. It may still be replaying its log.
 	maxAnswers = 15
+	// followerInterval is how often a follower is asked for its measurements.
+	followerInterval = time.Hour
 )
+
+// journalReplica copies the gaps of the journal. No server has the records from before an upgrade, so it
+// stops asking a server that keeps answering.
+func (s *Service) journalReplica() *replica {
+	j := s.cfg.Journal
+	return &replica{
+		name: "history", behind: j.Gapped(), pull: s.copyGaps,
+		due:   func(_ Peer, p progress) bool { return p.answers < maxAnswers },
+		check: func(now time.Time) []*berthv1.HealthProblem { return problemsOf(j.Status(), j.Config(), now) },
+	}
+}
+
+// usageReplica copies the archive of measurements, which only the leader adds to.
+func usageReplica(store *telemetry.Store) *replica {
+	return &replica{
+		name: "usage history", behind: store.Behind(),
+		pull: func(ctx context.Context, peer Peer) error {
+			return store.Pull(ctx, peer.ID, berthv1.NewUsagePeerServiceClient(peer.Conn))
+		},
+		due:   func(peer Peer, p progress) bool { return peer.Leader || time.Since(p.lastAnswer) >= followerInterval },
+		check: func(time.Time) []*berthv1.HealthProblem { return usageProblems(store.ArchiveError()) },
+	}
+}
 
 // CopyHistory implements berthv1.HistoryPeerServiceServer.
 func (s *Service) CopyHistory(_ context.Context, q *berthv1.CopyHistoryRequest) (*berthv1.CopyHistoryResponse, error) {
@@ -27,44 +50,9 @@ func (s *Service) CopyHistory(_ context.Context, q *berthv1.CopyHistoryRequest) 
 	return j.Export(q)
 }
 
-// fillGaps copies the records that this server lacks from the others. No server has those from before an upgrade, so
-// it stops asking a server that keeps answering, until that has been away or a new gap appears.
-func (s *Service) fillGaps(ctx context.Context) {
-	retry, answers := delay.Doubling(time.Second, maxCopyDelay), map[string]int{}
-	for ctx.Err() == nil {
-		var again <-chan time.Time
-		if len(s.cfg.Journal.Status().Spans.Gaps()) > 0 {
-			s.askPeers(ctx, answers)
-			again = time.After(retry.NextBackOff())
-		}
-		select {
-		case <-ctx.Done():
-		case <-again:
-		case <-s.cfg.Journal.Gapped():
-			retry.Reset()
-			clear(answers)
-		}
-	}
-}
-
-// askPeers copies from the live servers, and counts their complete answers.
-func (s *Service) askPeers(ctx context.Context, answers map[string]int) {
-	peers := s.cfg.Peers()
-	maps.DeleteFunc(answers, func(name string, _ int) bool { return peers[name] == nil })
-	for name, conn := range peers {
-		if answers[name] >= maxAnswers {
-			continue
-		}
-		if err := s.copyFrom(ctx, berthv1.NewHistoryPeerServiceClient(conn)); err != nil {
-			s.log.Debug("cannot copy the history", "from", name, "error", err)
-		} else {
-			answers[name]++
-		}
-	}
-}
-
-// copyFrom copies all that a peer has of the gaps, newest first.
-func (s *Service) copyFrom(ctx context.Context, peer berthv1.HistoryPeerServiceClient) error {
+// copyGaps copies all that a peer has of the gaps, newest first.
+func (s *Service) copyGaps(ctx context.Context, from Peer) error {
+	peer := berthv1.NewHistoryPeerServiceClient(from.Conn)
 	for _, gap := range s.cfg.Journal.Status().Spans.Gaps() {
 		for gap.First <= gap.Last {
 			copied, err := s.copyPage(ctx, peer, gap)
@@ -84,7 +72,9 @@ func (s *Service) copyPage(ctx context.Context, peer berthv1.HistoryPeerServiceC
 	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
 	page, err := peer.CopyHistory(ctx, &berthv1.CopyHistoryRequest{First: gap.First, Last: gap.Last, ClusterId: s.Store.ClusterID()})
-	if err != nil || page.GetSpan() == nil {
+	if problem.Is(err, problem.Unsupported) { // the peer keeps no history
+		return nil, nil
+	} else if err != nil || page.GetSpan() == nil {
 		return nil, err
 	}
 	return page.GetSpan(), s.cfg.Journal.Import(gap, page)

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// A past loss is reported for lossNotice. A gap is first given copyGrace to be filled.
+	// A past loss is reported for lossNotice. A gap or a failing pull is reported only after copyGrace.
 	lossNotice = 24 * time.Hour
 	copyGrace  = 10 * time.Minute
 	// checkInterval is how long the other servers' answers are reused.
@@ -23,13 +23,21 @@ const (
 // CheckHistory implements berthv1.HistoryPeerServiceServer.
 func (s *Service) CheckHistory(context.Context, *berthv1.CheckHistoryRequest) (*berthv1.CheckHistoryResponse, error) {
 	resp := &berthv1.CheckHistoryResponse{}
-	if j := s.cfg.Journal; j != nil {
-		resp.Problems = problemsOf(j.Status(), j.Config(), time.Now())
+	for _, r := range s.replicas {
+		resp.Problems = append(resp.Problems, r.problems(time.Now())...)
 	}
 	return resp, nil
 }
 
-// problemsOf returns the problems of a journal. Their summaries continue a sentence about the server.
+// usageProblems returns the problems of an archive of measurements with an error, which may be nil.
+func usageProblems(err error) []*berthv1.HealthProblem {
+	if err == nil {
+		return nil
+	}
+	return []*berthv1.HealthProblem{{Check: "usage", Summary: "cannot save the usage history", Cause: err.Error(), NextStep: "check the server's data directory"}}
+}
+
+// problemsOf returns the problems of a journal.
 func problemsOf(st journal.Status, cfg journal.Config, now time.Time) (all []*berthv1.HealthProblem) {
 	if st.Err != nil {
 		all = append(all, &berthv1.HealthProblem{
@@ -81,12 +89,12 @@ func (s *Service) checkPeers(ctx context.Context) (all []feature.Problem) {
 	defer cancel()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for name, conn := range s.cfg.Peers() {
+	for _, peer := range s.cfg.Peers() {
 		wg.Go(func() {
-			resp, _ := berthv1.NewHistoryPeerServiceClient(conn).CheckHistory(ctx, &berthv1.CheckHistoryRequest{})
+			resp, _ := berthv1.NewHistoryPeerServiceClient(peer.Conn).CheckHistory(ctx, &berthv1.CheckHistoryRequest{})
 			mu.Lock()
 			defer mu.Unlock()
-			all = append(all, aboutServer(name, resp)...)
+			all = append(all, aboutServer(peer.Name, resp)...)
 		})
 	}
 	wg.Wait()

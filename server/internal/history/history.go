@@ -1,8 +1,8 @@
 // Package history is the server's feature for the history and for accounting (docs/adr/0073).
 //
-// Package recorder derives records from the Raft log, and package journal stores them. This package serves them, copies
-// missing ones from other servers, and commits notes on what the log would otherwise lack: calls that change no state,
-// and the last output of jobs.
+// Package recorder derives records from the Raft log, and package journal stores them. This package serves them, and commits
+// notes on what the log would otherwise lack: calls that change no state, and the last output of jobs. It also
+// replicates both the journal and package telemetry's archive of measurements (docs/adr/0074).
 package history
 
 import (
@@ -29,8 +29,8 @@ type Config struct {
 	Recorder *recorder.Recorder
 	// Name is this server's name.
 	Name string
-	// Peers returns connections to the other live servers, by name.
-	Peers func() map[string]grpc.ClientConnInterface
+	// Peers returns the other live servers. It may be nil.
+	Peers func() []Peer
 	// Dial returns the connection to a server's gRPC address.
 	Dial func(address string) (*grpc.ClientConn, error)
 }
@@ -44,6 +44,8 @@ type Service struct {
 	log   *slog.Logger
 	calls chan *berthv1.HistoryEvent // waiting to be committed
 
+	replicas []*replica
+
 	pastUseErr atomic.Pointer[error] // the result of the last update
 
 	recentMu sync.Mutex
@@ -56,12 +58,22 @@ type Service struct {
 
 // New returns the service, and starts nothing.
 func New(h *feature.Host, cfg Config) *Service {
-	return &Service{Host: h, cfg: cfg, log: h.Log.With("feature", "history"), calls: make(chan *berthv1.HistoryEvent, maxQueuedCalls)}
+	s := &Service{Host: h, cfg: cfg, log: h.Log.With("feature", "history"), calls: make(chan *berthv1.HistoryEvent, maxQueuedCalls)}
+	if cfg.Peers == nil {
+		s.cfg.Peers = func() []Peer { return nil }
+	}
+	if h.Telemetry != nil {
+		s.replicas = append(s.replicas, usageReplica(h.Telemetry))
+	}
+	if cfg.Journal != nil {
+		s.replicas = append(s.replicas, s.journalReplica())
+	}
+	return s
 }
 
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
-	f := feature.Feature{Permissions: permissions, Register: func(r grpc.ServiceRegistrar) {
+	f := feature.Feature{Permissions: permissions, Health: feature.HealthSource{Find: s.findProblems}, Register: func(r grpc.ServiceRegistrar) {
 		berthv1.RegisterHistoryServiceServer(r, s)
 		berthv1.RegisterHistoryPeerServiceServer(r, s)
 	}}
@@ -72,7 +84,6 @@ func (s *Service) Feature() feature.Feature {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(value(s.cfg.Journal.Status())) })
 	}
 	f.Loops = map[string]func(context.Context){"job-output": s.collectOutput}
-	f.Health = feature.HealthSource{Find: s.findProblems}
 	f.Metrics = []prometheus.Collector{
 		gauge("berth_history_bytes", "Bytes in use in this server's history file.", func(st journal.Status) int64 { return st.Bytes }),
 		gauge("berth_history_gaps", "Periods whose history this server lacks.", func(st journal.Status) int64 { return int64(max(len(st.Spans)-1, 0)) }),
@@ -82,14 +93,17 @@ func (s *Service) Feature() feature.Feature {
 
 // Run runs the loops of every server until ctx is cancelled.
 func (s *Service) Run(ctx context.Context) {
-	if s.cfg.Journal == nil {
-		return
-	}
 	var wg sync.WaitGroup
-	for name, run := range map[string]func(context.Context){"history-copy": s.fillGaps, "history-calls": s.commitCalls} {
+	start := func(name string, run func(context.Context)) {
 		wg.Go(func() {
 			controller.Supervise(ctx, s.log, name, func(ctx context.Context) error { run(ctx); return nil })
 		})
+	}
+	for _, r := range s.replicas { // concurrently, because the first copy of a journal can take minutes
+		start("history-copy", func(ctx context.Context) { r.run(ctx, s.cfg.Peers, s.log) })
+	}
+	if s.cfg.Journal != nil {
+		start("history-calls", s.commitCalls)
 	}
 	wg.Wait()
 }

@@ -135,11 +135,8 @@ func addServer(r *feature.Report, name string, d *berthv1.Diagnostics) {
 	}
 }
 
-// addLeaderProblems reports the files that the leader lacks or cannot write.
+// addLeaderProblems reports the files that the leader lacks.
 func (a *API) addLeaderProblems(r *feature.Report) {
-	if err := a.telemetry.ArchiveError(); err != nil {
-		r.Add(feature.Problem{Kind: "cluster", Check: "usage", Summary: "cannot save the usage history", Cause: err.Error(), NextStep: "check the leader's data directory"})
-	}
 	if k := a.features.Image.Keeper; k != nil && k.Missing() > 0 {
 		r.Add(feature.Problem{
 			Kind: "cluster", Check: "images", Summary: "lacks the files of images", Cause: fmt.Sprintf("the leader cannot fetch %d files from any server", k.Missing()),

@@ -58,8 +58,6 @@ func (d direct) ReadUsageSteps(ctx context.Context, q *berthv1.ReadUsageStepsReq
 	return PeerService{Store: d.Store}.ReadUsageSteps(ctx, q)
 }
 
-func peerOf(name string, s *Store) Peer { return Peer{ID: name, Client: direct{s}} }
-
 // stored returns the steps and the bytes of each tier, and checks the latter against the archive's own count.
 func stored(t *testing.T, s *Store) (steps [len(tiers)]int, sizes [len(tiers)]uint64) {
 	s.archive.view(func(tx *bbolt.Tx) {
@@ -136,7 +134,7 @@ func TestSizeLimitAndPages(t *testing.T) {
 		if page := must(direct{s}.ReadUsageSteps(t.Context(), nil)); len(page.GetNextKey()) == 0 {
 			t.Error("one page holds everything")
 		}
-		if err := copied.copyFrom(t.Context(), peerOf("s", s)); err != nil {
+		if err := copied.Pull(t.Context(), "s", direct{s}); err != nil {
 			t.Fatal(err)
 		}
 		if got, _ := stored(t, copied); got != steps {
@@ -153,7 +151,7 @@ func TestServersConverge(t *testing.T) {
 			servers, leader, elections := []*Store{archived(t), archived(t), archived(t)}, 0, 0
 			pull := func(to, from int) {
 				if to != from {
-					if err := servers[to].copyFrom(t.Context(), peerOf(fmt.Sprint(from), servers[from])); err != nil {
+					if err := servers[to].Pull(t.Context(), fmt.Sprint(from), direct{servers[from]}); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -202,23 +200,31 @@ func TestRestartAndDamagedFile(t *testing.T) {
 		dir, peer := t.TempDir(), archived(t)
 		peer.Record(testView(), time.Now(), minuteOf(100))
 		peer.save(time.Now())
-		run := func(peers ...Peer) (points int, firstErr error) {
+		run := func(peers ...*Store) (points int, firstErr error) {
 			s, done := New(), make(chan struct{})
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() {
 				defer close(done)
-				s.Run(ctx, Config{DataDir: dir, Peers: func() []Peer { return peers }, ClusterID: clusterA, Log: slog.New(slog.DiscardHandler)})
+				s.Run(ctx, Config{DataDir: dir, ClusterID: clusterA, Log: slog.New(slog.DiscardHandler)})
 			}()
 			defer func() { cancel(); <-done }()
 			synctest.Wait()
 			firstErr = s.ArchiveError()
 			time.Sleep(saveInterval + time.Second)
+			if len(s.Behind()) == 0 {
+				t.Error("the opened archive requests no pull")
+			}
+			for _, p := range peers {
+				if err := s.Pull(ctx, "peer", direct{p}); err != nil {
+					t.Error(err)
+				}
+			}
 			if err := s.ArchiveError(); err != nil {
 				t.Error(err)
 			}
 			return len(must(s.NodeHistory(n1, time.Now(), time.Hour)).GetUsage()[0].GetPoints()), firstErr
 		}
-		run(peerOf("peer", peer))
+		run(peer)
 		if points, err := run(); points != 1 || err != nil {
 			t.Errorf("after a restart: %d points, %v", points, err)
 		}
@@ -229,7 +235,7 @@ func TestRestartAndDamagedFile(t *testing.T) {
 			"truncated": func(b []byte) []byte { return b[:os.Getpagesize()+100] },
 		} {
 			os.WriteFile(path, damage(must(os.ReadFile(path))), 0o600)
-			if points, err := run(peerOf("peer", peer)); points != 1 || !errors.Is(err, boltfile.ErrDamaged) {
+			if points, err := run(peer); points != 1 || !errors.Is(err, boltfile.ErrDamaged) {
 				t.Errorf("%s: %d points, %v", name, points, err)
 			}
 		}
@@ -246,7 +252,7 @@ func TestDamageWhileRunning(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, dir := New(), t.TempDir()
 				s.Record(testView(), time.Now(), minuteOf(100))
-				go s.Run(t.Context(), Config{DataDir: dir, Peers: func() []Peer { return nil }, ClusterID: clusterA, Log: slog.New(slog.DiscardHandler)})
+				go s.Run(t.Context(), Config{DataDir: dir, ClusterID: clusterA, Log: slog.New(slog.DiscardHandler)})
 				synctest.Wait()
 				path := filepath.Join(dir, "usage.db")
 				if err := os.Truncate(path, int64(pages*os.Getpagesize())); err != nil {
@@ -276,7 +282,7 @@ func TestArchiveOfAnotherCluster(t *testing.T) {
 			go func() {
 				defer close(done)
 				s.Run(ctx, Config{
-					DataDir: dir, Peers: func() []Peer { return nil }, ClusterID: func() string { return cluster.Load().(string) }, Log: slog.New(slog.DiscardHandler),
+					DataDir: dir, ClusterID: func() string { return cluster.Load().(string) }, Log: slog.New(slog.DiscardHandler),
 				})
 			}()
 			synctest.Wait()
@@ -302,6 +308,9 @@ func TestArchiveOfAnotherCluster(t *testing.T) {
 		expect("in the same cluster", s, true)
 		cluster.Store("b")
 		expect("right after the restore", s, false)
+		if err := s.Pull(t.Context(), "peer", direct{archived(t)}); !errors.Is(err, errNotOpen) {
+			t.Errorf("a pull into another cluster's file: %v", err)
+		}
 		time.Sleep(saveInterval + time.Second)
 		expect("in the new file", s, false)
 		if _, err := os.Stat(filepath.Join(dir, "usage.db.previous")); err != nil {

@@ -3,7 +3,6 @@ package telemetry
 import (
 	"bytes"
 	"context"
-	"errors"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -15,73 +14,47 @@ import (
 
 const (
 	// pageBytes limits a response to a peer.
-	pageBytes = 1 << 20
-	// followerInterval is how often a follower's archive is read, unless the leader changes.
-	followerInterval = time.Hour
-	pageTimeout      = 20 * time.Second
+	pageBytes   = 1 << 20
+	pageTimeout = 20 * time.Second
 )
 
 // cursors is the table of the time up to which each peer's archive has been copied, by server ID.
 var cursors = []byte("cursors")
 
-// Peer is another server.
-type Peer struct {
-	ID     string
-	Leader bool
-	Client berthv1.UsagePeerServiceClient
+var errNotOpen = problem.New(problem.Unavailable, "", "the usage history is not open")
+
+// Behind returns a channel that signals that the other servers may have steps which the archive lacks.
+func (s *Store) Behind() <-chan struct{} { return s.behind }
+
+func (s *Store) signalBehind() {
+	select {
+	case s.behind <- struct{}{}:
+	default:
+	}
 }
 
-// copier copies the steps of the other servers. Of two versions of a step, the one with more measurements
-// wins, so that servers converge in any order and nothing is counted twice.
-type copier struct {
-	leader string
-	// copied has the time of the last copy from each peer under the current leader.
-	copied map[string]time.Time
-}
-
-// copy returns only errors of this server's archive. An unreachable peer is retried by the next call.
-func (c *copier) copy(ctx context.Context, s *Store, config Config) error {
-	peers, leader := config.Peers(), ""
-	for _, p := range peers {
-		if p.Leader {
-			leader = p.ID
-		}
+// Pull copies the steps that a peer has added since the last pull. Of two versions of a step, the one with more
+// measurements wins, so that servers converge in any order and nothing is counted twice.
+func (s *Store) Pull(ctx context.Context, peerID string, peer berthv1.UsagePeerServiceClient) error {
+	s.writerMu.Lock()
+	defer s.writerMu.Unlock()
+	if s.archive == nil || s.archive.foreign() {
+		return errNotOpen
 	}
-	if c.copied == nil || leader != c.leader {
-		c.leader, c.copied = leader, map[string]time.Time{}
-	}
-	for _, p := range peers {
-		if !p.Leader && time.Since(c.copied[p.ID]) < followerInterval {
-			continue
-		}
-		if err := s.copyFrom(ctx, p); errors.As(err, new(peerError)) {
-			config.Log.Debug("cannot copy the usage history", "server", p.ID, "error", err)
-		} else if err != nil {
-			return err
-		} else {
-			c.copied[p.ID] = time.Now()
-		}
-	}
-	return nil
-}
-
-type peerError struct{ error }
-
-func (s *Store) copyFrom(ctx context.Context, p Peer) error {
 	var cursor time.Time
 	err := s.archive.view(func(tx *bbolt.Tx) {
 		if table := tx.Bucket(cursors); table != nil {
-			_ = cursor.UnmarshalBinary(table.Get([]byte(p.ID))) // without a cursor, everything is copied
+			_ = cursor.UnmarshalBinary(table.Get([]byte(peerID))) // without a cursor, everything is copied
 		}
 	})
 	// A report can add to the steps of the period before it.
 	q := &berthv1.ReadUsageStepsRequest{Since: timestamppb.New(time.Unix(max(cursor.Add(-maxPeriod).Unix(), 0), 0))}
 	for more := true; more && err == nil; {
 		call, cancel := context.WithTimeout(ctx, pageTimeout)
-		page, callErr := p.Client.ReadUsageSteps(call, q)
+		page, callErr := peer.ReadUsageSteps(call, q)
 		cancel()
 		if callErr != nil {
-			return peerError{callErr}
+			return callErr
 		} else if len(page.GetSteps()) == 0 {
 			return nil
 		}
@@ -95,7 +68,7 @@ func (s *Store) copyFrom(ctx context.Context, p Peer) error {
 				return err
 			}
 			value, _ := cursor.UTC().MarshalBinary() // it fails only for an odd time zone
-			return table.Put([]byte(p.ID), value)
+			return table.Put([]byte(peerID), value)
 		})
 	}
 	return err
@@ -132,7 +105,7 @@ func (p PeerService) ReadUsageSteps(_ context.Context, q *berthv1.ReadUsageSteps
 	p.Store.archiveMu.RLock()
 	defer p.Store.archiveMu.RUnlock()
 	if p.Store.archive == nil {
-		return nil, problem.New(problem.Unavailable, "", "the usage history is not open")
+		return nil, errNotOpen
 	}
 	page, size := &berthv1.ReadUsageStepsResponse{}, 0
 	err := p.Store.archive.view(func(tx *bbolt.Tx) {

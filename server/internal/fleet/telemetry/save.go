@@ -1,7 +1,6 @@
 package telemetry
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,52 +16,56 @@ import (
 	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
-// saveInterval is how often the leader saves its measurements, and how often a follower copies them.
+// saveInterval is how often the leader saves its measurements.
 const saveInterval = time.Minute
 
 // Config is what a server needs to keep the archive.
 type Config struct {
 	// DataDir may be empty. The archive then lasts only until Run returns.
 	DataDir string
-	// Peers returns the other servers that are alive.
-	Peers func() []Peer
 	// ClusterID returns the ID in this server's state, which is empty until the server has joined a cluster.
 	ClusterID func() string
 	Log       *slog.Logger
 }
 
-// Run keeps this server's archive until ctx is cancelled. A damaged file is replaced, and copied from the other servers.
+// Run keeps this server's archive until ctx is cancelled. Package history fills it from the other servers, with Pull.
 func (s *Store) Run(ctx context.Context, c Config) {
 	var path string
 	if c.DataDir != "" {
 		path = filepath.Join(c.DataDir, "usage.db")
 	}
-	defer s.setArchive(nil)
 	tick := time.NewTicker(saveInterval)
 	defer tick.Stop()
-	for peers := (copier{}); ; {
-		if s.archive.foreign() {
-			peers = copier{}
-		}
-		err := s.ensureArchive(path, c)
-		if err == nil {
-			err = errors.Join(peers.copy(ctx, s, c), s.save(time.Now()))
-			err = cmp.Or(s.archive.db.Damage(), err) // a reader may have found it
-		}
-		if err != nil && s.ArchiveError() == nil {
-			c.Log.Error("cannot save the usage history", "file", path, "error", err)
-		}
-		s.archiveErr.Store(&err)
-		if errors.Is(err, boltfile.ErrDamaged) {
-			s.setArchive(nil)
-			peers, _ = copier{}, os.Rename(path, path+".damaged")
-		}
+	for ctx.Err() == nil {
+		s.maintain(path, c)
 		select {
 		case <-ctx.Done():
-			return
 		case <-tick.C:
-		case <-s.elected:
 		}
+	}
+	s.writerMu.Lock()
+	defer s.writerMu.Unlock()
+	s.setArchive(nil)
+}
+
+// maintain opens the archive if necessary, and saves to it. It moves a damaged file aside.
+func (s *Store) maintain(path string, c Config) {
+	s.writerMu.Lock()
+	defer s.writerMu.Unlock()
+	err := s.ensureArchive(path, c)
+	if err == nil {
+		err = s.save(time.Now())
+		if damage := s.archive.db.Damage(); damage != nil { // a reader or a pull may have found it
+			err = damage
+		}
+	}
+	if err != nil && s.ArchiveError() == nil {
+		c.Log.Error("cannot save the usage history", "file", path, "error", err)
+	}
+	s.archiveErr.Store(&err)
+	if errors.Is(err, boltfile.ErrDamaged) {
+		s.setArchive(nil)
+		_ = os.Rename(path, path+".damaged") // otherwise the next call finds the damage again
 	}
 }
 
@@ -82,6 +85,7 @@ func (s *Store) ensureArchive(path string, c Config) error {
 			return err
 		}
 		s.setArchive(a)
+		s.signalBehind()
 	}
 	if !s.archive.foreign() {
 		return s.archive.claim()

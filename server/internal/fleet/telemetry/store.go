@@ -51,13 +51,15 @@ type Sample struct {
 
 // Store holds the measurements. It is safe for concurrent use.
 type Store struct {
+	// writerMu keeps Run from saving to the archive, or replacing it, during a pull. A step that is saved before a
+	// peer's fuller version arrives would be overwritten. It is locked before archiveMu.
+	writerMu sync.Mutex
 	// archiveMu guards archive, which is nil unless Run has opened it. It is locked before mu. A save holds it
 	// exclusively, so that readers see each measurement once.
 	archiveMu  sync.RWMutex
 	archive    *archive
 	archiveErr atomic.Pointer[error]
-	// elected wakes Run when this server becomes the leader.
-	elected chan struct{}
+	behind     chan struct{} // capacity 1
 
 	mu       sync.RWMutex
 	allocs   map[state.AllocID]Sample
@@ -72,7 +74,7 @@ type Store struct {
 
 // New returns an empty store.
 func New() *Store {
-	s := &Store{elected: make(chan struct{}, 1)}
+	s := &Store{behind: make(chan struct{}, 1)}
 	s.reset()
 	return s
 }
@@ -88,10 +90,7 @@ func (s *Store) reset() {
 // Lead deletes expired data until ctx is cancelled, and then saves the history and empties the memory.
 func (s *Store) Lead(ctx context.Context) {
 	defer s.reset()
-	select {
-	case s.elected <- struct{}{}:
-	default:
-	}
+	s.signalBehind() // a follower may have copied more from the last leader
 	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
 	for {
