@@ -18,6 +18,8 @@ const (
 	metaServers  = "servers"
 	metaBootID   = "boot_id"
 	metaCluster  = "cluster_id"
+	// metaMigration is the number of the last migration.
+	metaMigration = "migration"
 )
 
 // Content is the entire stored state.

@@ -20,17 +20,14 @@ import (
 
 // The buckets, nested in one that is named after the format ("v1").
 var (
-	bucketMeta    = []byte("meta")
-	bucketAllocs  = []byte("allocs")  // alloc id -> Alloc
-	bucketJobs    = []byte("jobs")    // namespace 0 name 0 version -> Job
-	bucketTasks   = []byte("tasks")   // alloc id / task -> Task
-	bucketReports = []byte("reports") // alloc id -> unacknowledged AllocStatusUpdate
-	bucketRemoved = []byte("removed") // alloc id: unassigned, awaiting cleanup
-	buckets       = [][]byte{bucketMeta, bucketAllocs, bucketJobs, bucketTasks, bucketReports, bucketRemoved}
-	// Files from older agents lack these buckets.
+	bucketMeta      = []byte("meta")
+	bucketAllocs    = []byte("allocs")    // alloc id -> Alloc
+	bucketJobs      = []byte("jobs")      // namespace 0 name 0 version -> Job
+	bucketTasks     = []byte("tasks")     // alloc id / task -> Task
+	bucketReports   = []byte("reports")   // alloc id -> unacknowledged AllocStatusUpdate
+	bucketRemoved   = []byte("removed")   // alloc id: unassigned, awaiting cleanup
 	bucketHealth    = []byte("health")    // alloc id -> AllocStatusUpdate: its health and checks
 	bucketResources = []byte("resources") // kind / namespace / name -> Resource
-	laterBuckets    = [][]byte{bucketHealth, bucketResources}
 )
 
 // Phase is the stage of a task. It only advances, except that a restart returns it to Waiting.
@@ -161,13 +158,30 @@ func root(tx *bbolt.Tx) *bbolt.Bucket { return tx.Bucket(fmt.Appendf(nil, "v%d",
 
 func bucket(tx *bbolt.Tx, name []byte) *bbolt.Bucket { return root(tx).Bucket(name) }
 
-func makeBuckets(tx *bbolt.Tx) error {
-	r, err := tx.CreateBucketIfNotExists(fmt.Appendf(nil, "v%d", format))
-	if err != nil {
+// prepare creates the buckets of a new file, or migrates an existing one and decodes its records.
+func prepare(tx *bbolt.Tx, dataDir string) error {
+	if root(tx) == nil {
+		// A new file may replace a lost one, whose allocations the servers send again. So it gets no
+		// migration number, and the next start migrates their directories.
+		r, err := tx.CreateBucket(fmt.Appendf(nil, "v%d", format))
+		if err != nil {
+			return err
+		}
+		return createBuckets(r, bucketMeta, bucketAllocs, bucketJobs, bucketTasks, bucketReports, bucketRemoved, bucketHealth, bucketResources)
+	}
+	if err := migrate(tx, dataDir); err != nil {
 		return err
 	}
-	for _, name := range append(laterBuckets, buckets...) {
-		if _, err := r.CreateBucketIfNotExists(name); err != nil {
+	if _, err := load(tx); err != nil {
+		return err
+	}
+	_, err := loadResources(tx)
+	return err
+}
+
+func createBuckets(parent *bbolt.Bucket, names ...[]byte) error {
+	for _, name := range names {
+		if _, err := parent.CreateBucketIfNotExists(name); err != nil {
 			return err
 		}
 	}
@@ -190,7 +204,7 @@ func putProto(tx *bbolt.Tx, name, key []byte, m proto.Message) error {
 func each(tx *bbolt.Tx, name, prefix []byte, fn func(key, value []byte) error) error {
 	b := bucket(tx, name)
 	if b == nil {
-		return nil // an older agent's file lacks the bucket
+		return corruptf("the bucket %q is missing", name)
 	}
 	c := b.Cursor()
 	for k, v := c.Seek(prefix); k != nil && bytes.HasPrefix(k, prefix); k, v = c.Next() {
@@ -205,7 +219,7 @@ func each(tx *bbolt.Tx, name, prefix []byte, fn func(key, value []byte) error) e
 	return nil
 }
 
-// checkAll reads every record of an existing file, and then runs bbolt's page check. The order
+// checkAll verifies every record of an existing file, and then runs bbolt's page check. The order
 // matters: bbolt checks in its own goroutine, where a panic cannot be recovered, and a file that
 // reads cleanly does not panic there.
 func checkAll(db *bbolt.DB) error {
@@ -238,16 +252,9 @@ func checkRecords(tx *bbolt.Tx, path string) error {
 	if err != nil || root(tx) == nil {
 		return err
 	}
-	for _, name := range buckets {
-		if bucket(tx, name) == nil {
-			return corruptf("the bucket %q is missing", name)
-		}
-	}
-	if _, err := loadResources(tx); err != nil {
-		return err
-	}
-	_, err = load(tx)
-	return err
+	return root(tx).ForEachBucket(func(name []byte) error {
+		return each(tx, name, nil, func(_, _ []byte) error { return nil })
+	})
 }
 
 // Image describes the image that a task has run. It is immutable.

@@ -57,20 +57,21 @@ type write struct {
 	err      error
 }
 
-// Open opens or creates the store in dir. A corrupt file is moved aside, which Lost reports.
+// Open opens or creates the store in dir, which is a child of the agent's data directory, and migrates the
+// data of earlier releases in both. A corrupt file is moved aside, which Lost reports.
 func Open(dir string, log *slog.Logger) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("creating the agent's state directory: %w", err)
 	}
 	s := &Store{log: log}
 	path := filepath.Join(dir, fileName)
-	db, err := openChecked(path)
+	db, err := openChecked(path, filepath.Dir(dir))
 	if corrupt := (*corruptError)(nil); errors.As(err, &corrupt) {
 		s.lost = corrupt.Error()
 		if err := moveAside(path, log, corrupt); err != nil {
 			return nil, err
 		}
-		db, err = openChecked(path)
+		db, err = openChecked(path, filepath.Dir(dir))
 	}
 	if err != nil {
 		return nil, err
@@ -107,9 +108,9 @@ func corruptf(format string, args ...any) error {
 	return &corruptError{fmt.Sprintf(format, args...)}
 }
 
-// openChecked opens the file, creates its buckets and reads all of it, so that damage is detected
-// at startup.
-func openChecked(path string) (db *bbolt.DB, err error) {
+// openChecked opens the file, reads all of it, so that damage is detected at startup, and
+// migrates it.
+func openChecked(path, dataDir string) (db *bbolt.DB, err error) {
 	// Damaged pages make bbolt read outside its memory map. Turn that fault into an error.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -132,7 +133,7 @@ func openChecked(path string) (db *bbolt.DB, err error) {
 	if err := checkAll(db); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	if err := db.Update(makeBuckets); err != nil {
+	if err := db.Update(func(tx *bbolt.Tx) error { return prepare(tx, dataDir) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("preparing the agent's store %s: %w", path, err), db.Close())
 	}
 	return db, nil

@@ -31,7 +31,7 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 	return hook.Result{}, hook.Transient(m.setup(ctx, t))
 }
 
-// Recover starts tracking the data of allocations that an older agent version started.
+// Recover records the data of a running allocation, in case its record is missing or outdated.
 func (m *Manager) Recover(_ context.Context, t *hook.Task) error { return m.Track(m.cfg.Owner(t.ID)) }
 
 // Teardown leaves the data in place, and schedules a report of it.

@@ -49,13 +49,14 @@ func (f *fixture) assign(id, previous, image string) *Owner {
 	return f.owners[id]
 }
 
-// released returns the ended allocation "old" as the first release left it: its disk is in the
-// task's directory, and it has no record.
+// released returns the ended allocation "old" of the first release, after the store's migration: its disk
+// and identity are in the task's directory, and it has no record.
 func (f *fixture) released() *Owner {
 	o := f.assign("old", "", "first")
 	o.Started, o.Ended = true, time.Now()
 	dir := filepath.Join(f.allocDir("old"), "tasks/t/machine")
 	f.must(errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "root.qcow2"), []byte("marker"), 0o600)))
+	f.must(writeJSON(dir, "origin.json", map[string]string{"id": "old/t"}))
 	return o
 }
 

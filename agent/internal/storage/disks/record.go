@@ -152,8 +152,8 @@ func (r *record) write(dir string) error {
 	return nil
 }
 
-// load returns the record of an allocation, or nil if it has no persistent data. Allocations that
-// an older agent version started have no stored record, so load derives one.
+// load returns the record of an allocation, or nil if it has no persistent data. It derives
+// the record from the job if none is stored yet.
 func (m *Manager) load(o *Owner) *record {
 	r := readRecord(m.privateDir(o.id()))
 	if o.Job.KeepsDisks(o.Alloc.GetGroup()) || r == nil && o.Job == nil && m.hasData(&record{ID: o.id()}) {

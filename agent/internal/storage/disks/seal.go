@@ -43,11 +43,6 @@ func (m *Manager) seal(r *record, ran bool) error {
 			return err
 		}
 	}
-	if ran {
-		if err := m.writeIdentities(r); err != nil {
-			return err
-		}
-	}
 	if err := m.applyRestore(r); err != nil {
 		return err
 	}
@@ -75,23 +70,6 @@ func (m *Manager) adoptStray(r *record, task, dir string) error {
 		return err
 	}
 	return persist.Move(dir, persist.DiskDir(m.binData(e.ID), task))
-}
-
-// writeIdentities writes the identity files of VMs that an older agent version created without
-// one. VMs on shared storage are skipped, because their identity file has always been stored
-// there.
-func (m *Manager) writeIdentities(r *record) error {
-	for _, d := range r.Disks {
-		dir := persist.DiskDir(m.dataDir(r.ID), d.Task)
-		shared := slices.ContainsFunc(r.Disks, func(o berthv1.PersistentDisk) bool { return o.Task == d.Task && o.Storage != "" })
-		if shared || !isDir(m.dataDir(r.ID)) || !isDir(dir) || exists(filepath.Join(dir, persist.IdentityFile)) {
-			continue
-		}
-		if err := writeJSON(dir, persist.IdentityFile, map[string]string{"id": r.ID + "/" + d.Task}); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // writeJSON atomically writes a file in a directory that tasks can write to, without following
