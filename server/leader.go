@@ -8,9 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/lib/controller"
-	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/consensus"
@@ -20,6 +18,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/schedule"
 	"github.com/berthd/berth/server/internal/fleet/tracing"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // leader runs the leader-only tasks: creating the cluster ID, placement, schedules, liveness and
@@ -90,11 +89,7 @@ func (l *leader) createCluster(ctx context.Context) error {
 	}
 	created := &berthv1.ClusterCreated{ClusterId: uuid.NewString(), FairShare: true}
 	if s.cfg.Keys != nil {
-		limits := securitykind.DefaultLimits
-		created.Resources = append(created.Resources, &berthv1.ResourceChanged{
-			Ref:    limits.Ref("", limits.FixedName),
-			Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(limits.Example)}},
-		})
+		created.Resources = append(created.Resources, projectpolicy.InitialClusterLimits())
 	}
 	return controllers.Commit(ctx, s.cluster.Propose, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: created}

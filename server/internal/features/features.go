@@ -25,6 +25,7 @@ import (
 	"github.com/berthd/berth/server/internal/packs"
 	"github.com/berthd/berth/server/internal/security/egresspolicy"
 	"github.com/berthd/berth/server/internal/security/people"
+	"github.com/berthd/berth/server/internal/security/project"
 	"github.com/berthd/berth/server/internal/security/restored"
 	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/backup"
@@ -99,7 +100,7 @@ func New(h *feature.Host, c Config) *Set {
 		return err
 	}
 	s.All = []feature.Feature{
-		s.People.Feature(), egresspolicy.Feature(h), restored.Feature(h),
+		s.People.Feature(), project.Feature(h), egresspolicy.Feature(h), restored.Feature(h),
 		s.Workload.Feature(), runas.Feature(h), slurm.Feature(h, s.History.SlurmJobs),
 		network.Feature(h, c.OVN),
 		traffic.Feature(h, c.Traffic),

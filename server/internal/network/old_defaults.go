@@ -10,6 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // findOpenNetworks lists the workloads that reach more than they would if they were submitted today.
@@ -34,7 +35,7 @@ func findOpenNetworks(r *feature.Report) {
 
 func checkTenant(r *feature.Report, g feature.LiveGroup) {
 	namespace := g.Job.GetNamespace()
-	rights := securitykind.NetworkRights{Limits: securitykind.TenantLimits(r.View.Resource, namespace), Tenant: true}
+	rights := securitykind.NetworkRights{Limits: projectpolicy.Of(r.View, namespace).Limits(projectpolicy.Tenant), Tenant: true}
 	resubmit := "as a tenant, or in a project: " + feature.Command("job run", namespace, "FILE")
 	if err := rights.Check(&berthv1.Job{Namespace: namespace, Groups: []*berthv1.Group{g.Group}}, nil); err != nil && g.SubmittedByTenant() {
 		refusal := problem.From(feature.FirstCause(err))

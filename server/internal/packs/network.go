@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // isTenant reports whether an installation's network is a tenant network.
@@ -34,7 +35,7 @@ func (s *session) render(ctx context.Context, p *pack.Pack, in pack.Input) (*pac
 		view := s.cfg.Store.View()
 		stayOnNetwork(r, s.membership(s.record.GetNetwork()), networkkind.SecurityGroup.Spec(view.Resource(networkkind.SecurityGroup.Ref(s.namespace, s.ownGroup()))))
 	case declared == nil:
-		leaveHostNetwork(r, rights, workloadkind.DefaultsOf(s.cfg.Store.View().Resource, s.namespace))
+		leaveHostNetwork(r, rights, projectpolicy.Of(s.cfg.Store.View(), s.namespace).Template())
 	default:
 		if network := cmp.Or(declared.GetName(), in.Network); isTenant(network) {
 			joinNetwork(r, s.membership(network))
@@ -90,7 +91,7 @@ func (d *deployment) chooseNetwork(ctx context.Context, declared *berthv1.PackNe
 			d.keptGroups = job.GetGroups()[0].GetNetwork().GetAttachments()[0].GetSecurityGroups()
 		}
 	}
-	d.network = cmp.Or(declared.GetName(), current, workloadkind.DefaultsOf(d.cfg.Store.View().Resource, d.namespace).GetNetwork(), berthv1.NetworkHost)
+	d.network = cmp.Or(declared.GetName(), current, projectpolicy.Of(d.cfg.Store.View(), d.namespace).Template().GetNetwork(), berthv1.NetworkHost)
 	if d.network != current {
 		d.keptGroups = nil
 	}

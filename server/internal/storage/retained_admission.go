@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -15,7 +16,7 @@ import (
 // they need. The scheduler counts only running work, so that no instance waits for its own retained disks.
 func checkRetainedDisks(_ context.Context, s *feature.Submission) error {
 	view, job, namespace := s.View, s.Job, s.Job.GetNamespace()
-	quota, wanted := view.Namespace(namespace).EffectiveQuota().GetDiskMib(), keptDiskMiB(job)
+	quota, wanted := projectpolicy.Of(view, namespace).Quota().GetDiskMib(), keptDiskMiB(job)
 	if quota == 0 || wanted <= keptDiskMiB(s.Stored()) {
 		return nil
 	}

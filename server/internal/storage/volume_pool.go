@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/packs/packkind"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -71,7 +71,7 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 			return nil, err
 		}
 	}
-	spec.Backup = cmp.Or(spec.GetBackup(), workloadkind.DefaultsOf(view.Resource, q.GetNamespace()).GetBackup())
+	spec.Backup = cmp.Or(spec.GetBackup(), projectpolicy.Of(view, q.GetNamespace()).Template().GetBackup())
 	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }
 

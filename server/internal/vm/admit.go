@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/owned"
 )
@@ -252,7 +253,7 @@ func (d definition) use(view *state.View, off bool) (u scheduler.Use) {
 // checkQuota refuses a VM whose growth exceeds the namespace's quota. VMs that are not placed yet count as used.
 func checkQuota(w *feature.Write, d definition) error {
 	view, name := w.View, d.r.GetNamespace()
-	quota := view.Namespace(name).EffectiveQuota()
+	quota := projectpolicy.Of(view, name).Quota()
 	if quota == nil || view.Namespace(name).GetBorrow() { // only the scheduler knows what can be borrowed
 		return nil
 	}

@@ -10,11 +10,11 @@ import (
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/vm/vmkind"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -93,7 +93,7 @@ func checkImport(q *berthv1.ImportVMRequest) error {
 // importSeed returns the definition of an imported VM, without a resource. It has no cloud-init seed, which would
 // reconfigure the guest.
 func importSeed(view *state.View, namespace string, q *berthv1.ImportVMRequest) definition {
-	spec, defaults := proto.CloneOf(q.GetSpec()), workloadkind.DefaultsOf(view.Resource, namespace)
+	spec, defaults := proto.CloneOf(q.GetSpec()), projectpolicy.Of(view, namespace).Template()
 	resolved := &berthv1.VMResolved{
 		Id: uuid.NewString(), Origin: q.GetOrigin(), Arch: q.GetArch(), Installed: true, CreatedStopped: q.GetStopped(), Isolated: q.GetRehearsal(),
 	}

@@ -14,11 +14,11 @@ import (
 	"github.com/berthd/berth/internal/security/identity"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/internal/vm/vmkind"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/resourcerules"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 const (
@@ -207,7 +207,7 @@ func (x resolver) backup() error {
 	if x.spec.GetBackup() != nil {
 		x.resolved.DefaultBackup = nil
 	} else if x.isNew() {
-		x.resolved.DefaultBackup = workloadkind.DefaultsOf(x.View.Resource, x.r.GetNamespace()).GetBackup()
+		x.resolved.DefaultBackup = projectpolicy.Of(x.View, x.r.GetNamespace()).Template().GetBackup()
 	}
 	return nil
 }
@@ -216,7 +216,7 @@ func (x resolver) network() error {
 	namespace := x.r.GetNamespace()
 	if len(x.spec.GetNetworks())+len(x.spec.GetNats()) > 0 {
 		x.resolved.DefaultNetwork, x.resolved.DefaultSecurityGroups = "", nil
-	} else if d := workloadkind.DefaultsOf(x.View.Resource, namespace); x.isNew() && d.GetNetwork() != "" {
+	} else if d := projectpolicy.Of(x.View, namespace).Template(); x.isNew() && d.GetNetwork() != "" {
 		x.resolved.DefaultNetwork, x.resolved.DefaultSecurityGroups = d.GetNetwork(), d.GetSecurityGroups()
 	} else if ref := networkkind.Network.Ref(namespace, vmkind.DefaultVMNetwork); x.isNew() && (x.View.Resource(ref) != nil || x.IsPlanned(ref)) {
 		x.resolved.DefaultNetwork = ref.GetName()

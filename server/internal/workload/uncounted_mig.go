@@ -5,13 +5,14 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // findUncountedMIG lists the allocations whose MIG instances are missing from their namespace's use of GPUs.
 func findUncountedMIG(r *feature.Report) {
 	uncounted := func(d *berthv1.DeviceGrant) bool { return d.GetKind() == "mig" && d.GetGpuMilli() == 0 }
 	for _, g := range r.LiveGroups() {
-		if r.View.Namespace(g.Job.GetNamespace()).EffectiveQuota().GetDevicesMilli()["gpu"] == 0 || !slices.ContainsFunc(g.Group.GetTasks(), requestsMIG) {
+		if projectpolicy.Of(r.View, g.Job.GetNamespace()).Quota().GetDevicesMilli()["gpu"] == 0 || !slices.ContainsFunc(g.Group.GetTasks(), requestsMIG) {
 			continue
 		}
 		for a := range g.Allocs() {

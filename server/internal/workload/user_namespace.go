@@ -7,13 +7,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 const (
@@ -35,7 +35,7 @@ func addUserNamespaces(ctx context.Context, s *feature.Submission) (err error) {
 }
 
 func allowsHostUsers(view *state.View, namespace string) bool {
-	return securitykind.TenantLimits(view.Resource, namespace).GetHostUsers()
+	return projectpolicy.Of(view, namespace).Limits(projectpolicy.Tenant).GetHostUsers()
 }
 
 // withUserNamespaces returns a job whose groups have a user namespace if they need one. It does not modify its

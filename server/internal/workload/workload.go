@@ -1,5 +1,5 @@
 // Package workload is the server's feature for what acts on jobs besides placement: autoscaling,
-// sidecars, admission webhooks, dependencies, default quotas, recurring reservations and idle GPUs.
+// sidecars, admission webhooks, dependencies, recurring reservations and idle GPUs.
 package workload
 
 import (
@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/berthd/berth/internal/core/resource"
-	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
@@ -17,7 +16,6 @@ import (
 	"github.com/berthd/berth/server/internal/workload/depends"
 	"github.com/berthd/berth/server/internal/workload/idlegpu"
 	"github.com/berthd/berth/server/internal/workload/recurring"
-	"github.com/berthd/berth/server/internal/workload/share"
 	"github.com/berthd/berth/server/internal/workload/sidecar"
 	"github.com/berthd/berth/server/internal/workload/webhook"
 )
@@ -44,11 +42,10 @@ func (a *Service) Feature() feature.Feature {
 		Health: a.health(),
 
 		Loops: map[string]func(context.Context){
-			"autoscaler":     a.Autoscaler.Run,
-			"default-quotas": func(ctx context.Context) { share.Controller(a.Leader()).Run(ctx) },
-			"idle-gpus":      func(ctx context.Context) { idlegpu.Controller(a.Leader(), a.Telemetry).Run(ctx) },
-			"reservations":   func(ctx context.Context) { recurring.Controller(a.Leader()).Run(ctx) },
-			"sidecars":       func(ctx context.Context) { sidecar.Controller(a.Leader(), a).Run(ctx) },
+			"autoscaler":   a.Autoscaler.Run,
+			"idle-gpus":    func(ctx context.Context) { idlegpu.Controller(a.Leader(), a.Telemetry).Run(ctx) },
+			"reservations": func(ctx context.Context) { recurring.Controller(a.Leader()).Run(ctx) },
+			"sidecars":     func(ctx context.Context) { sidecar.Controller(a.Leader(), a).Run(ctx) },
 		},
 		Admission: []feature.Step{
 			{Phase: feature.Inject, On: feature.OpSubmit | feature.OpRevert, Run: injectTasks},
@@ -61,9 +58,6 @@ func (a *Service) Feature() feature.Feature {
 		Kinds: map[string]feature.KindRules{
 			resource.ApplySet.Name:    {Authorize: a.authorizeSet},
 			workloadkind.Sidecar.Name: {Authorize: a.authorizeSidecar},
-
-			securitykind.ProjectTemplate.Name:  {Authorize: checkBackupSchedule},
-			workloadkind.WorkloadDefaults.Name: {Authorize: checkBackupSchedule},
 		},
 		Metrics: []prometheus.Collector{a.Autoscaler, recurring.Metrics{Store: a.Store}, sidecar.Collector{Store: a.Store}},
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // acceptJob returns the canonical form of a submitted job, with its namespace's workload defaults, if the cluster
@@ -20,7 +21,7 @@ func (a *API) acceptJob(ctx context.Context, sent *berthv1.Job) (_ *berthv1.Job,
 	var stored *berthv1.Job
 	if rpc.PermissionsOf(ctx).Allows(acl.Read, namespace) { // any caller may validate a job
 		stored = view.Job(namespace, sent.GetName())
-		completed, warnings = workloadkind.CompleteJob(workloadkind.DefaultsOf(view.Resource, namespace), sent, stored)
+		completed, warnings = workloadkind.CompleteJob(projectpolicy.Of(view, namespace).Template(), sent, stored)
 	}
 	job, err := canonical(rights.DefaultModes(completed, stored))
 	if err == nil {

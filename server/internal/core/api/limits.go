@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/resourcerules"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/workload/share"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // isolateContainers is the admission step that gives containers the isolation that the limits require.
@@ -58,7 +58,7 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 
 // shareWarnings announces the default quota that limitShare would set. A dry run does not know it.
 func shareWarnings(ctx context.Context, view *state.View, namespace string) []string {
-	first := share.First(view, namespace, rpc.LimitsOf(ctx, view, namespace))
+	first := projectpolicy.Of(view, namespace).FirstShare(rpc.IsTenant(ctx))
 	if first == nil || view.Namespace(namespace).GetQuota() != nil {
 		return nil
 	}

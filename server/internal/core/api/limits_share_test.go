@@ -13,8 +13,8 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/internal/workload/share"
 )
 
 func TestDefaultQuota(t *testing.T) {
@@ -28,7 +28,7 @@ func TestDefaultQuota(t *testing.T) {
 	go func() {
 		defer close(done)
 		propose := func(_ context.Context, e *berthv1.LogEntry) (fsm.Result, error) { return c.apply(e) }
-		share.Controller(controllers.Leader{Store: c.leader.store, Propose: propose, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+		projectpolicy.ShareController(controllers.Leader{Store: c.leader.store, Propose: propose, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
 	}()
 	addNode := func(name, pool string) {
 		c.write(func(e *berthv1.LogEntry) {

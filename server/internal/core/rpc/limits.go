@@ -9,12 +9,12 @@ import (
 	"github.com/berthd/berth/server/internal/core/resourcerules"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/workload/share"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // LimitsOf returns the limits that apply to the caller in a namespace, or nil.
 func LimitsOf(ctx context.Context, view *state.View, namespace string) *berthv1.Limits {
-	return securitykind.LimitsFor(view.Resource, namespace, IsTenant(ctx))
+	return projectpolicy.Of(view, namespace).Limits(IsTenant(ctx))
 }
 
 // IsTenant reports whether the caller lacks the capability cluster-write.
@@ -27,8 +27,7 @@ func CheckCount[T any](ctx context.Context, view *state.View, kind, namespace st
 
 // LimitShare sets a namespace's default quota before the caller adds work to it.
 func (b *Backend) LimitShare(ctx context.Context, namespace string) (err error) {
-	view := b.Store.View()
-	if first := share.First(view, namespace, LimitsOf(ctx, view, namespace)); first != nil {
+	if first := projectpolicy.Of(b.Store.View(), namespace).FirstShare(IsTenant(ctx)); first != nil {
 		_, err = b.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: first} })
 	}
 	return err

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/berthd/berth/internal/security/securitykind"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // NetworkRightsOf returns how the caller's jobs may connect in a namespace.
@@ -14,6 +14,6 @@ func NetworkRightsOf(ctx context.Context, view *state.View, namespace string) se
 	tenant := PermissionsOf(ctx).Missing(acl.ClusterWrite) != 0
 	return securitykind.NetworkRights{
 		Limits: LimitsOf(ctx, view, namespace), Tenant: tenant, Confined: securitykind.Confines(view.Resource, view.Namespace(namespace), tenant),
-		DefaultNetwork: workloadkind.DefaultsOf(view.Resource, namespace).GetNetwork(),
+		DefaultNetwork: projectpolicy.Of(view, namespace).Template().GetNetwork(),
 	}
 }

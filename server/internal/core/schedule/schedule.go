@@ -31,6 +31,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/resourcerules"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 const (
@@ -204,7 +205,7 @@ func (r *Runner) runCommands(ctx context.Context, job *berthv1.Job, at, now time
 // checkJobCount refuses one more job in a namespace. A scheduled run has no caller, so the default
 // limits apply to it.
 func checkJobCount(view *state.View, namespace string) error {
-	limit := securitykind.MaxCount(securitykind.TenantLimits(view.Resource, namespace), "job")
+	limit := securitykind.MaxCount(projectpolicy.Of(view, namespace).Limits(projectpolicy.Tenant), "job")
 	return resourcerules.CheckCount(securitykind.CountedJobs(view.Jobs(namespace, "")), limit, "job", namespace)
 }
 

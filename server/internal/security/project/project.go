@@ -1,22 +1,21 @@
-// Package project decides what a project needs from its template and what the cluster can provide. It is
-// pure: package api writes the result. See docs/adr/0070-projects.md.
+// Package project gives a new project its policy (see package projectpolicy), from its template and what the
+// cluster can provide. Planning is pure: package api writes the result. See docs/adr/0070-projects.md.
 package project
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/security/securitykind"
-	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // DefaultTemplate is the template of a project that names none. Without such a resource, the built-in one applies.
@@ -71,7 +70,7 @@ func NewPlan(c Cluster, q *berthv1.CreateProjectRequest) (*Plan, error) {
 		return nil, problem.New(problem.NotFound, "template", "project_template %.80q not found", name).WithRemedy("list them with berth get project_template")
 	}
 	p := &planner{Cluster: c, name: q.GetName(), template: securitykind.ProjectTemplate.Spec(template)}
-	p.defaults = cmp.Or(workloadkind.DefaultsOf(c.View.Resource, p.name), &berthv1.WorkloadDefaults{})
+	p.defaults = cmp.Or(projectpolicy.Of(c.View, p.name).Template(), &berthv1.WorkloadDefaults{})
 	before := proto.CloneOf(p.defaults)
 	if err := p.settings(stored, q, name); err != nil {
 		return nil, err
@@ -103,103 +102,4 @@ func (p *planner) set(kind resource.Definition, name string, spec proto.Message)
 		return Created
 	}
 	return Changed
-}
-
-func (p *planner) settings(stored *berthv1.Namespace, q *berthv1.CreateProjectRequest, template string) error {
-	next, outcome := proto.CloneOf(stored), Unchanged
-	if stored == nil {
-		declared, err := securitykind.QuotaOf(p.template.GetQuota())
-		if err != nil {
-			return err
-		}
-		builtin, _ := securitykind.QuotaOf(securitykind.BuiltinProjectTemplate.GetQuota()) // it is valid
-		next, outcome = &berthv1.Namespace{Name: p.name, Template: template, Quota: declared.Completed(builtin)}, Created
-	}
-	if proto.Size(q.GetQuota()) > 0 {
-		next.Quota = q.GetQuota().Completed(next.GetQuota())
-	}
-	if stored != nil && !proto.Equal(stored.GetQuota(), next.GetQuota()) {
-		outcome = Changed
-	}
-	if next.Description = cmp.Or(q.GetDescription(), next.GetDescription()); !proto.Equal(stored, next) {
-		next.Members, p.Settings = nil, next
-	}
-	p.part("quota", outcome, "%s", describeQuota(next.GetQuota()))
-	return nil
-}
-
-func describeQuota(q *berthv1.Quota) string {
-	var amounts []string
-	add := func(n uint64, per float64, unit string) {
-		if n > 0 {
-			amounts = append(amounts, fmt.Sprintf("%.6g %s", float64(n)/per, unit))
-		}
-	}
-	add(q.GetCpuMilli(), 1000, "CPUs")
-	add(q.GetMemoryMib(), 1024, "GiB of memory")
-	add(q.GetStorageMib(), 1024, "GiB of volumes")
-	add(q.GetDevicesMilli()["gpu"], 1000, "GPU")
-	return cmp.Or(strings.Join(amounts, ", "), "no limit on CPUs, memory and volumes")
-}
-
-// limits plans the project's limits. isolated is set if its workloads have a network to join.
-func (p *planner) limits(isolated bool) {
-	stored := securitykind.Limits.Spec(p.View.Resource(securitykind.Limits.Ref("", p.name)))
-	limits, detail := proto.CloneOf(cmp.Or(stored, p.template.GetLimits())), "those of the template"
-	switch {
-	case stored != nil:
-		detail = "berth describe limits " + p.name + " shows them"
-	case p.View.Resource(securitykind.DefaultLimits.Ref("", securitykind.DefaultLimits.FixedName)) == nil:
-		limits, detail = securitykind.CompleteLimits(limits, securitykind.DefaultLimits.Example), "those of the template and the built-in ones"
-	case limits == nil:
-		limits, detail = &berthv1.Limits{}, "the cluster's default limits" // a copy would hide later changes
-	}
-	if stored == nil && limits.EnforceDisk == nil {
-		limits.EnforceDisk = new(true) // so that a container cannot fill its node's disk
-	}
-	if isolated && limits.HostNetwork == nil {
-		if job := p.jobOnHostNetwork(); job != "" {
-			detail += fmt.Sprintf("; operators may still use the nodes' network, because %q uses it", job)
-		} else {
-			limits.HostNetwork, detail = new(false), detail+`; the network mode "host" is refused`
-		}
-	}
-	outcome := Unchanged
-	if !proto.Equal(stored, limits) {
-		outcome = p.set(securitykind.Limits, p.name, limits)
-	}
-	p.part("limits", outcome, "%s", detail)
-}
-
-// jobOnHostNetwork returns the name of a job that the limit host_network would refuse, or "".
-func (p *planner) jobOnHostNetwork() string {
-	for job := range p.View.Jobs(p.name, "") {
-		if !job.GetPurge() && slices.ContainsFunc(job.GetGroups(), (*berthv1.Group).UsesHostNetwork) {
-			return job.GetName()
-		}
-	}
-	return ""
-}
-
-func (p *planner) backup() {
-	const effect = ", so VMs and volumes have no scheduled backups"
-	outcome := Unchanged
-	if p.defaults.GetBackup() == nil {
-		policy := cmp.Or(p.template.GetBackup(), securitykind.BuiltinProjectTemplate.GetBackup())
-		if p.omits("backup") {
-			p.skip("backup", "the template omits it"+effect, "")
-			return
-		}
-		if p.View.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
-			p.skip("backup", fmt.Sprintf("the cluster has no backup_target %q", policy.GetTarget())+effect, "declare the backup_target with berth apply")
-			return
-		}
-		if err := p.CheckBackupTarget(p.name, policy.GetTarget()); err != nil {
-			p.skip("backup", problem.From(err).Reason+effect, fmt.Sprintf("correct backup_target %q", policy.GetTarget()))
-			return
-		}
-		p.defaults.Backup, outcome = policy, Created
-	}
-	b := p.defaults.GetBackup()
-	p.part("backup", outcome, "new VMs and volumes to target %q, schedule %q (UTC), keeping %d", b.GetTarget(), b.GetSchedule(), b.GetKeep())
 }

@@ -6,12 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/security/pki"
-	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // The authentication modes of a secured cluster.
@@ -69,12 +68,11 @@ func (s *Service) enforce(ctx context.Context, on bool) error {
 
 // addDefaultLimits stores a new cluster's limits in a cluster that is secured later, unless it has its own.
 func (s *Service) addDefaultLimits(ctx context.Context) error {
-	limits := securitykind.DefaultLimits
-	ref := limits.Ref("", limits.FixedName)
-	if s.Cluster == nil || s.Store.View().Resource(ref) != nil {
+	if s.Cluster == nil || projectpolicy.HasClusterLimits(s.Store.View()) {
 		return nil
 	}
-	change := &berthv1.ResourceChanged{Ref: ref, Check: true, Change: &berthv1.ResourceChanged_Set{Set: &berthv1.ResourceSpecSet{Spec: resource.Encode(limits.Example)}}}
+	change := projectpolicy.InitialClusterLimits()
+	change.Check = true
 	return controllers.Commit(ctx, s.Cluster.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: change} })
 }
 

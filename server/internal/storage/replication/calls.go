@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -154,7 +155,7 @@ func (s *Service) createStandby(ctx context.Context, region string, name control
 			return nil, problem.New(problem.Exists, "", "replication %q has the same ID", r.GetName())
 		}
 	}
-	limit := securitykind.MaxCount(securitykind.LimitsFor(view.Resource, name.Namespace, true), storagekind.Replication.Name)
+	limit := securitykind.MaxCount(projectpolicy.Of(view, name.Namespace).Limits(projectpolicy.Tenant), storagekind.Replication.Name)
 	if _, err := s.Core.WriteResource(ctx, ref, spec, new(view.Resource(ref).GetSpecRevision()), limit); err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/workload/owned"
 )
 
@@ -120,7 +121,7 @@ func transport(l *berthv1.Listener) string {
 // checkPorts checks the ports of replicas in the nodes' network. A port on a pool's address also
 // keeps other programs from listening on all addresses, so limits apply, except to HTTP and HTTPS.
 func (b *balancer) checkPorts(p placement) error {
-	limits := securitykind.LimitsFor(b.view.Resource, b.r.GetNamespace(), b.r.GetByTenant())
+	limits := projectpolicy.Of(b.view, b.r.GetNamespace()).Limits(b.r.GetByTenant())
 	for _, l := range b.ports() {
 		switch port := l.number; {
 		case p.network != "":

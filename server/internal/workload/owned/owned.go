@@ -18,7 +18,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/workload/share"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // Job returns the job with a name if the resource owns it, or nil.
@@ -44,7 +44,7 @@ func Admit(view *state.View, r *berthv1.Resource, built *berthv1.Job) (*berthv1.
 	job := jobspec.Canonicalize(built)
 	job.Owner, job.ByTenant = r.AsOwner(), r.GetByTenant() && view.FeatureLevel() >= securitykind.EgressPolicy.Since
 	job = enforceEgress(view, r, job)
-	limits := securitykind.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant())
+	limits := projectpolicy.Of(view, r.GetNamespace()).Limits(r.GetByTenant())
 	if limits == nil {
 		return job, nil
 	}
@@ -68,7 +68,7 @@ func Sync(ctx context.Context, l controllers.Leader, r *berthv1.Resource, job *b
 		}
 		return nil
 	}
-	if first := share.First(view, namespace, securitykind.LimitsFor(view.Resource, namespace, r.GetByTenant())); first != nil {
+	if first := projectpolicy.Of(view, namespace).FirstShare(r.GetByTenant()); first != nil {
 		if err := controllers.Commit(ctx, l.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_DefaultQuotaSet{DefaultQuotaSet: first} }); err != nil {
 			return err
 		}

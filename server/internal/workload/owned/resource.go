@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/resourcerules"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // Resource returns the resource of a kind with a name if r owns it, or nil.
@@ -46,7 +47,7 @@ func changeOf(view *state.View, r *berthv1.Resource, kind resource.Definition, n
 	info := kind.About()
 	set := &berthv1.ResourceSpecSet{
 		Spec: resource.Encode(spec), Finalizers: info.Controllers, ByTenant: r.GetByTenant(), Author: r.GetModifiedBy(),
-		MaxCount: securitykind.MaxCount(securitykind.LimitsFor(view.Resource, r.GetNamespace(), r.GetByTenant()), info.Name),
+		MaxCount: securitykind.MaxCount(projectpolicy.Of(view, r.GetNamespace()).Limits(r.GetByTenant()), info.Name),
 	}
 	if stored := Resource(view, r, kind, name); stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()) {
 		return nil, nil

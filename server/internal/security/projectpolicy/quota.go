@@ -1,7 +1,4 @@
-// Package share derives the default quota of a namespace, which completes its own quota, from the limit max_share_percent and the
-// cluster's capacity. The API sets a namespace's first default quota, and a controller on the leader
-// keeps it up to date.
-package share
+package projectpolicy
 
 import (
 	"cmp"
@@ -12,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/lib/controller"
-	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -28,6 +24,9 @@ const (
 	// completingLevel is the feature level from which a default quota also applies next to a quota.
 	completingLevel = 5
 )
+
+// A namespace's default quota is a share of the cluster's capacity, by the limit max_share_percent. The API sets the
+// first one, and a controller on the leader keeps it up to date.
 
 // capacities is the capacity of each node pool. It includes nodes that are down, so that an outage
 // does not also lower quotas.
@@ -85,12 +84,13 @@ func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits)
 	return q
 }
 
-// First returns the entry that must precede new work under the caller's limits, or nil.
-func First(view *state.View, namespace string, l *berthv1.Limits) *berthv1.DefaultQuotaSet {
-	if ns := view.Namespace(namespace); l.GetMaxSharePercent() == 0 || ns == nil || ns.GetDefaultQuota() != nil {
+// FirstShare returns the entry that must precede a caller's new work, or nil.
+func (p Policy) FirstShare(tenant bool) *berthv1.DefaultQuotaSet {
+	ns, l := p.view.Namespace(p.namespace), p.Limits(tenant)
+	if l.GetMaxSharePercent() == 0 || ns == nil || ns.GetDefaultQuota() != nil {
 		return nil
 	}
-	return &berthv1.DefaultQuotaSet{Namespace: namespace, Quota: capacitiesOf(view).quota(view, namespace, l)}
+	return &berthv1.DefaultQuotaSet{Namespace: p.namespace, Quota: capacitiesOf(p.view).quota(p.view, p.namespace, l)}
 }
 
 // outdated returns the changes that bring the default quotas up to date. One that would not change the effective quota
@@ -98,12 +98,12 @@ func First(view *state.View, namespace string, l *berthv1.Limits) *berthv1.Defau
 func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 	var pools capacities
 	for ns := range view.Namespaces() {
-		own := securitykind.Limits.Spec(view.Resource(securitykind.Limits.Ref("", ns.GetName())))
-		if ns.GetDefaultQuota() == nil && own.GetMaxSharePercent() == 0 {
+		policy := Of(view, ns.GetName())
+		if ns.GetDefaultQuota() == nil && policy.Limits(Operator).GetMaxSharePercent() == 0 {
 			continue
 		}
 		var want *berthv1.Quota
-		if l := securitykind.TenantLimits(view.Resource, ns.GetName()); l.GetMaxSharePercent() != 0 {
+		if l := policy.Limits(Tenant); l.GetMaxSharePercent() != 0 {
 			if pools == nil {
 				pools = capacitiesOf(view)
 			}
@@ -117,8 +117,8 @@ func outdated(view *state.View) (changes []*berthv1.DefaultQuotaSet) {
 	return changes
 }
 
-// Controller returns the controller for one term.
-func Controller(l controllers.Leader) *controller.Controller[struct{}] {
+// ShareController returns the controller of the default quotas for one term.
+func ShareController(l controllers.Leader) *controller.Controller[struct{}] {
 	var last time.Time
 	return &controller.Controller[struct{}]{
 		Name: "default-quotas", Log: l.Log,
