@@ -24,7 +24,7 @@ func (p *Pack) addLibrary() error {
 		}
 		entries, err := fs.ReadDir(library, "library/"+part)
 		if err != nil || !isName(part, "") {
-			return problem.New(problem.Invalid, "pack.hcl", "the library has no part %.80q", part).WithRemedy("include backups, java, metrics, network, store or tls")
+			return problem.New(problem.Invalid, "pack.hcl", "the library has no part %.80q", part).WithRemedy("include app, backups, java, metrics, network, store or tls")
 		}
 		for _, e := range entries {
 			name := "files/berth/" + e.Name()
