@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/lib/flowcontrol"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/consensus"
@@ -63,10 +64,7 @@ func (c *cluster) Leave(ctx context.Context) error {
 	if err := c.Consensus.Leave(ctx); err != nil {
 		return err
 	}
-	select {
-	case c.left <- struct{}{}:
-	default:
-	}
+	wake.Signal(c.left)
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/berthd/berth/agent/internal/device/pcibus"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -59,10 +60,7 @@ func (m *Manager) Changes() <-chan struct{} { return m.changed }
 
 // Changed implements Host.
 func (m *Manager) Changed() {
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(m.changed)
 }
 
 // Lock implements Host.

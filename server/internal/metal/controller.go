@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -52,10 +53,7 @@ func New(cfg Config) *Controller {
 
 // trigger queues every machine after a change to the conductors.
 func (c *Controller) trigger() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(c.wake)
 }
 
 // update applies edit to a machine, advances the machine, commits the change and returns the

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/internal/image/debimage"
 	"github.com/berthd/berth/internal/image/ocirepo"
 	"github.com/berthd/berth/internal/lib/debs"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/packs/packkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -87,10 +88,7 @@ func newSecurityChecker(cfg Config) *securityChecker {
 
 // changed schedules a pass.
 func (c *securityChecker) changed() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(c.wake)
 }
 
 func (c *securityChecker) publish(results map[key]securityResult) {

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -115,14 +116,14 @@ func (c *Catalog) Know(k *berthv1.Known) {
 		return
 	}
 	if c.saved.update(k) {
-		signal(c.unsaved)
+		wake.Signal(c.unsaved)
 	}
 	if t.data == nil {
 		close(t.received)
 	}
 	t.data = k
 	for s := range t.subscribers {
-		signal(s.c)
+		wake.Signal(s.c)
 	}
 }
 
@@ -135,18 +136,10 @@ func (c *Catalog) watch(spec *berthv1.Topic) *topic {
 		c.topics[key] = t
 		t.lastUsed = c.now()
 		c.evict()
-		signal(c.changed)
+		wake.Signal(c.changed)
 	}
 	t.lastUsed = c.now()
 	return t
-}
-
-// signal sends on a channel of capacity 1 without blocking.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Lookup returns a topic's data, and waits for the servers if the topic is new. If they do not

@@ -17,6 +17,7 @@ import (
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -163,7 +164,7 @@ func (c *Catalog) SaveNames(ctx context.Context, path string, log *slog.Logger) 
 			log.Warn("cannot save DNS names; retrying", "error", err)
 		}
 		if failing = err != nil; failing {
-			signal(c.unsaved)
+			wake.Signal(c.unsaved)
 			done = ctx.Err() != nil
 		}
 		delay.Sleep(ctx, savePause)

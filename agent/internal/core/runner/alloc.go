@@ -148,7 +148,7 @@ func (a *alloc) update(p assignedAlloc) {
 	if changed {
 		for _, t := range a.tasks {
 			t.updateAndWake(func() { t.outdated, t.updateAt = true, time.Time{} })
-			t.interruptIfChanged(findTask(before, t.name))
+			t.interruptIfChanged(before.TaskNamed(t.name))
 		}
 	}
 }
@@ -201,7 +201,7 @@ func hasTasks(g *berthv1.Group, tasks []*task) bool {
 func (a *alloc) members() []member {
 	group := make([]member, len(a.tasks))
 	for i, t := range a.tasks {
-		def := findTask(a.group, t.name)
+		def := a.group.TaskNamed(t.name)
 		group[i] = member{role: roleOf(def), leader: def.GetLeader(), ordered: def.GetLifecycle().GetOrdered(), mesh: def.IsMeshSidecar(), state: a.states[t.name]}
 		group[i].downSinceBoot, group[i].resting = t.downSinceBoot.Load(), a.cur.Dormant() && !def.CanStop()
 	}
@@ -231,28 +231,19 @@ func (a *alloc) spec(name string) *spec {
 
 // specLocked is spec with mu held. For name "", the result has no task.
 func (a *alloc) specLocked(name string) *spec {
-	return &spec{node: a.m.cfg.Node(), alloc: a.cur, job: a.job, group: a.group, task: findTask(a.group, name), attached: a.attachment()}
+	return &spec{node: a.m.cfg.Node(), alloc: a.cur, job: a.job, group: a.group, task: a.group.TaskNamed(name), attached: a.attachment()}
 }
 
 func (a *alloc) taskSpec(name string) *berthv1.Task {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return findTask(a.group, name)
+	return a.group.TaskNamed(name)
 }
 
 func (a *alloc) restartPolicy(name string) restartPolicy {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return restartPolicyFor(a.job, a.group, findTask(a.group, name))
-}
-
-func findTask(g *berthv1.Group, name string) *berthv1.Task {
-	for _, t := range g.GetTasks() {
-		if t.GetName() == name {
-			return t
-		}
-	}
-	return nil
+	return restartPolicyFor(a.job, a.group, a.group.TaskNamed(name))
 }
 
 // stopAfter returns how long the allocation may run without servers; 0 means indefinitely.

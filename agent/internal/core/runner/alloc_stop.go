@@ -59,7 +59,7 @@ func (a *alloc) stopOrderedAt(now time.Time) time.Time {
 func (a *alloc) isStopping(task string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	role := roleOf(findTask(a.group, task))
+	role := roleOf(a.group.TaskNamed(task))
 	return a.stopReason != "" && !role.sidecar() && role != rolePoststop
 }
 
@@ -75,7 +75,7 @@ func (a *alloc) sendDirectives() {
 		if a.cur.Dormant() {
 			d = a.dormantDirective(i, d)
 		}
-		t.applyDirective(d, findTask(a.group, t.name).GetShutdownDelay().AsDuration())
+		t.applyDirective(d, a.group.TaskNamed(t.name).GetShutdownDelay().AsDuration())
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/agent/internal/core/health"
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -274,21 +275,14 @@ func (a *alloc) scheduleTick() {
 	soonest(mon.retrySaveAt)
 	switch mon.checkChange {
 	case checkStatusChanged:
-		soonest(later(now, mon.lastCheckReport.Add(checkReportInterval)))
+		soonest(times.Later(now, mon.lastCheckReport.Add(checkReportInterval)))
 	case checkOutputChanged:
-		soonest(later(now, mon.lastCheckReport.Add(outputReportInterval)))
+		soonest(times.Later(now, mon.lastCheckReport.Add(outputReportInterval)))
 	}
 	if a.stopReason != "" && mon.stopAt.After(now) {
 		soonest(mon.stopAt)
 	}
 	mon.alarm.set(next, now)
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // tick performs the due actions. Check states and health are stored before they are reported, so

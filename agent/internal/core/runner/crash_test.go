@@ -45,11 +45,11 @@ func crashCases() []crashCase {
 	starts := map[string]int{"a-pre": 1, "b-proxy": 1, "main": 1, "c-after": 1, "d-watch": 1, "z-last": 1}
 	leader := groupJob(berthv1.Job_batch, map[string]any{"run_for": "6s"})
 	leader.Groups[0].Tasks = append(leader.Groups[0].Tasks, &berthv1.Task{Name: "helper", Driver: "mock"})
-	findTask(leader.Groups[0], "main").Leader = true
+	leader.Groups[0].TaskNamed("main").Leader = true
 	bad := groupJob(berthv1.Job_batch, map[string]any{"run_for": "6s"})
-	findTask(bad.Groups[0], "a-pre").Config = mustStruct(map[string]any{"run_for": "1s", "exit_code": 1.0})
+	bad.Groups[0].TaskNamed("a-pre").Config = mustStruct(map[string]any{"run_for": "1s", "exit_code": 1.0})
 	slow := groupJob(berthv1.Job_service, map[string]any{"stop_delay": "1s"})
-	findTask(slow.Groups[0], "main").ShutdownDelay = durationpb.New(2 * time.Second)
+	slow.Groups[0].TaskNamed("main").ShutdownDelay = durationpb.New(2 * time.Second)
 	withFiles := one(berthv1.Job_service, nil, 0)
 	withFiles.Groups[0].Tasks[0].Artifacts = []*berthv1.Artifact{{Source: "file:///proc/version", Destination: "local"}}
 	withFiles.Groups[0].Tasks[0].Templates = []*berthv1.Template{{Data: `{{ index (tryVar "v") "a" }}{{ env "BERTH_TASK_NAME" }}`, Destination: "local/t", ChangeMode: "script", ChangeScript: []string{"reload"}}}

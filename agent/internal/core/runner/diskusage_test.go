@@ -97,8 +97,8 @@ func TestEvictedAllocThatKeepsWritingIsKilled(t *testing.T) {
 		defer n.end()
 		defer n.watchDisk()()
 		job := slowStopJob("main", "proxy", "report")
-		findTask(job.Groups[0], "proxy").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
-		findTask(job.Groups[0], "report").Lifecycle = &berthv1.Lifecycle{Hook: "poststop"}
+		job.Groups[0].TaskNamed("proxy").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
+		job.Groups[0].TaskNamed("report").Lifecycle = &berthv1.Lifecycle{Hook: "poststop"}
 		n.assign(complete(1, job, allocOf(job, "a1")))
 		n.want("a1", berthv1.Alloc_running)
 

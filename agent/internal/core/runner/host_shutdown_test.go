@@ -56,8 +56,8 @@ func TestHostShutdownOrder(t *testing.T) {
 		n := newNode(t)
 		n.start()
 		app := jobOf(berthv1.Job_service, map[string]map[string]any{"first": {}, "main": {}, "second": {}})
-		findTask(app.Groups[0], "first").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
-		findTask(app.Groups[0], "second").Lifecycle = &berthv1.Lifecycle{Hook: "poststart", Sidecar: true}
+		app.Groups[0].TaskNamed("first").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
+		app.Groups[0].TaskNamed("second").Lifecycle = &berthv1.Lifecycle{Hook: "poststart", Sidecar: true}
 		as := complete(5, app, allocOf(app, "app"))
 		for _, name := range []string{"csi", "logs"} {
 			job := jobOf(berthv1.Job_system, map[string]map[string]any{"t": {}})
@@ -132,7 +132,7 @@ func TestMainTaskWaitsForSidecarAfterBoot(t *testing.T) {
 		n := newNode(t)
 		n.start()
 		job := jobOf(berthv1.Job_service, map[string]map[string]any{"main": {}, "proxy": {"prepare_delay": "10s"}})
-		findTask(job.Groups[0], "proxy").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
+		job.Groups[0].TaskNamed("proxy").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
 		n.assign(complete(5, job, allocOf(job, "a1")))
 		time.Sleep(time.Minute)
 		n.end()

@@ -7,7 +7,7 @@ import berthv1 "github.com/berthd/berth/proto/berth/v1"
 func (a *alloc) recordInterruption(task string) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.stopReason == "" || roleOf(findTask(a.group, task)) != roleMain {
+	if a.stopReason == "" || roleOf(a.group.TaskNamed(task)) != roleMain {
 		return ""
 	}
 	a.interrupted = a.stopReason

@@ -21,7 +21,7 @@ func (a *alloc) beginResize(next *berthv1.Group) {
 		return
 	}
 	for _, name := range targets(a.group, nil) {
-		if !proto.Equal(findTask(a.group, name).GetResources(), findTask(next, name).GetResources()) {
+		if !proto.Equal(a.group.TaskNamed(name).GetResources(), next.TaskNamed(name).GetResources()) {
 			if a.monitor.resizing == nil {
 				a.monitor.resizing = map[string]uint64{}
 			}

@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/lib/panics"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/topology"
 )
@@ -276,8 +277,5 @@ func (m *Manager) fault(point string) error {
 
 // wakeHousekeeping schedules a housekeeping pass without blocking.
 func (m *Manager) wakeHousekeeping() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(m.wake)
 }

@@ -83,7 +83,7 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, control Ta
 // caller holds mu.
 func (a *alloc) migratingTask() int {
 	return max(0, slices.IndexFunc(a.tasks, func(t *task) bool {
-		d := a.m.cfg.Driver(findTask(a.group, t.name).GetDriver())
+		d := a.m.cfg.Driver(a.group.TaskNamed(t.name).GetDriver())
 		return d != nil && d.Info().Has(drivers.CapMigrate)
 	}))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/times"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -84,7 +85,7 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, onReport func())
 	for {
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
-			limitedUntil = later(limitedUntil, now).Add(conditionInterval)
+			limitedUntil = times.Later(limitedUntil, now).Add(conditionInterval)
 			delay.Sleep(ctx, limitedUntil.Sub(now)-conditionBurst*conditionInterval)
 			t.updateAndWake(func() { t.conditions = append(t.conditions, c) })
 			onReport()

@@ -48,7 +48,7 @@ func (t *task) powerTarget() powerTarget {
 	a := t.alloc
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	p := powerTarget{Power: a.cur.GetPower(), vm: findTask(a.group, t.name).CanStop(), released: a.cur.Stopped(), version: a.cur.GetJobVersion()}
+	p := powerTarget{Power: a.cur.GetPower(), vm: a.group.TaskNamed(t.name).CanStop(), released: a.cur.Stopped(), version: a.cur.GetJobVersion()}
 	p.guest = t.rec.GuestShutdown == p.GetSequence()+1
 	p.off = a.cur.Dormant() || p.guest
 	return p
@@ -151,7 +151,7 @@ func (t *task) stopContext(ctx context.Context, dt *drivers.Task) (context.Conte
 
 // dormantDirective adjusts the directive of the i-th task of a dormant allocation; mu is held.
 func (a *alloc) dormantDirective(i int, d directive) directive {
-	switch def := findTask(a.group, a.tasks[i].name); {
+	switch def := a.group.TaskNamed(a.tasks[i].name); {
 	case def.CanStop():
 		d.hold = false
 	case roleOf(def) != rolePoststop:

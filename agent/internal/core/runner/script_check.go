@@ -25,7 +25,7 @@ func (a *alloc) scriptRunner(c *berthv1.Check) (health.ExecFunc, string) {
 	if t == nil {
 		return nil, fmt.Sprintf("the group has no task %q", tasks[0])
 	}
-	id, name := taskID(a.id, t.name), findTask(a.group, t.name).GetDriver()
+	id, name := taskID(a.id, t.name), a.group.TaskNamed(t.name).GetDriver()
 	return func(ctx context.Context, req *drivers.ExecRequest) (*drivers.Exit, error) {
 		return runScript(ctx, name, a.m.cfg.Driver(name), id, req)
 	}, ""

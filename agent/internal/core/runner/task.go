@@ -74,7 +74,7 @@ func newTask(a *alloc, name string, rec *store.Task) *task {
 		t.outdated = true // the driver may not have received the latest assignment
 		a.m.cpuOwners.set(t, exclusiveCPUs(t.rec.Limits))
 	}
-	if p := restartPolicyFor(a.job, a.group, findTask(a.group, name)); time.Until(t.rec.NotBefore) > p.maxDelay+p.interval {
+	if p := restartPolicyFor(a.job, a.group, a.group.TaskNamed(name)); time.Until(t.rec.NotBefore) > p.maxDelay+p.interval {
 		t.rec.NotBefore = time.Time{} // the clock went back while the agent was down
 	}
 	return t

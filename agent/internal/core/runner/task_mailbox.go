@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 )
 
@@ -57,10 +58,7 @@ func (b *mailbox) updateAndWake(change func()) {
 	if b.cancel != nil && (!b.stopOnly || b.stop || b.giveUp != "") {
 		b.cancel()
 	}
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(b.wake)
 }
 
 // applyDirective applies the group's directive. A stop is irreversible, and takes effect after delay.

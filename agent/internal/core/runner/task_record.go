@@ -24,7 +24,7 @@ func (t *task) firstRecord() *store.Task {
 	rec := &store.Task{Phase: store.Waiting, State: &berthv1.TaskState{Task: t.name}}
 	if h := t.m.cfg.Layout.readHandle(t.key); h != nil {
 		rec.Phase, rec.Handle = store.Running, h
-		rec.Stopped, rec.PowerSequence = t.alloc.cur.Stopped() && findTask(t.alloc.group, t.name).CanStop(), t.alloc.cur.GetPower().GetSequence()
+		rec.Stopped, rec.PowerSequence = t.alloc.cur.Stopped() && t.alloc.group.TaskNamed(t.name).CanStop(), t.alloc.cur.GetPower().GetSequence()
 		rec.State.Phase = berthv1.TaskState_started
 		rec.State.StartTime = timestamppb.New(h.StartedAt)
 		return rec

@@ -32,6 +32,7 @@ import (
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/lib/flowcontrol"
 	"github.com/berthd/berth/internal/lib/startup"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -159,10 +160,7 @@ func New(cfg Config) *Client {
 
 // NodeChanged resends the node from Config.Node.
 func (c *Client) NodeChanged() {
-	select {
-	case c.nodeChanged <- struct{}{}:
-	default:
-	}
+	wake.Signal(c.nodeChanged)
 }
 
 // Connected returns the address of the session's server, or "".

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -118,8 +119,5 @@ func (r *Reports) confirm(updates []*berthv1.AllocStatusUpdate) {
 }
 
 func (r *Reports) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(r.wake)
 }

@@ -200,13 +200,6 @@ func (s *Store) SaveTask(key TaskKey, t *Task, report func() *berthv1.AllocStatu
 	})
 }
 
-// SaveReport stores an unacknowledged report.
-func (s *Store) SaveReport(u *berthv1.AllocStatusUpdate) error {
-	return s.update(func(tx *bbolt.Tx) error {
-		return putProto(tx, bucketReports, []byte(u.GetAllocId()), u)
-	})
-}
-
 // SaveHealth stores an unacknowledged report, and keeps its health and check states until the
 // allocation is deleted.
 func (s *Store) SaveHealth(u *berthv1.AllocStatusUpdate) error {

@@ -386,3 +386,10 @@ func TestFullDisk(t *testing.T) {
 		t.Logf("Forget on a full disk: %v", err)
 	}
 }
+
+// SaveReport stores an unacknowledged report.
+func (s *Store) SaveReport(u *berthv1.AllocStatusUpdate) error {
+	return s.update(func(tx *bbolt.Tx) error {
+		return putProto(tx, bucketReports, []byte(u.GetAllocId()), u)
+	})
+}

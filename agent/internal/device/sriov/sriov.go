@@ -14,6 +14,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/device"
 	"github.com/berthd/berth/agent/internal/device/pcibus"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -81,10 +82,7 @@ func (p *Provider) Discover(hw *berthv1.Hardware) (devices []*device.Device, war
 			warnings = append(warnings, fmt.Sprintf("sriov %q: %s", pf.Name, problem))
 		}
 	}
-	select {
-	case p.discovered <- struct{}{}:
-	default:
-	}
+	wake.Signal(p.discovered)
 	return devices, warnings
 }
 

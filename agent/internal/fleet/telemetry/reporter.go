@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -61,10 +62,7 @@ func (r *Reporter) SetPeriod(period time.Duration) {
 		default:
 		}
 	}
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(r.changed)
 }
 
 func (r *Reporter) currentPeriod() time.Duration {

@@ -29,6 +29,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -164,8 +165,5 @@ func (n *Node) endpoint() *berthv1.PeerEndpoint {
 }
 
 func (n *Node) notify() {
-	select {
-	case n.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(n.changed)
 }

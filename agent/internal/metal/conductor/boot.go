@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/metal/netboot"
 	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // boot is one netboot of a machine. The netboot gate and the endpoint record the machine's
@@ -59,10 +60,7 @@ func (b *boot) update(change func(*bootState)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	change(&b.bootState)
-	select {
-	case b.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(b.changed)
 }
 
 func (b *boot) observe(e netboot.Event) {

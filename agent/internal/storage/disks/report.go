@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -26,10 +27,7 @@ const (
 
 // scheduleScan makes Run scan the node's disks again.
 func (m *Manager) scheduleScan() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(m.wake)
 }
 
 // Run enforces retentions and reports the node's retained disks until ctx is cancelled.

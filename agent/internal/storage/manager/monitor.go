@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 const (
@@ -29,10 +30,7 @@ type watch struct {
 }
 
 func (m *Manager) wakeMonitor() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(m.wake)
 }
 
 // Run watches the attachments until ctx is cancelled. It stops the allocations of a lost volume,

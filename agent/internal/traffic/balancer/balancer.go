@@ -23,6 +23,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -145,7 +146,7 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 			t.Progress(haproxy.EventRejected, reported)
 		}
 		if o.portInUse && time.Since(began) > m.portTimeout {
-			signal(r.stop)
+			wake.Signal(r.stop)
 			return hook.Result{}, problem.New(problem.Unsupported, "", "%s", o.problem).WithRemedy("stop that program, or use another port")
 		}
 	}
@@ -170,7 +171,7 @@ func (m *Manager) Update(_ context.Context, t *hook.Task) (hook.Result, error) {
 	r.alloc.Store(t.Assigned)
 	r.memoryMiB.Store(t.Spec.GetResources().GetMemoryMib())
 	r.group.Store(meshGroupOf(t))
-	signal(r.changed)
+	wake.Signal(r.changed)
 	return r.result(), nil
 }
 
@@ -201,7 +202,7 @@ func (m *Manager) replica(allocID string) *replica {
 // start runs a task's replica, after stopping the one of the task's previous run.
 func (m *Manager) start(t *hook.Task, name string, running bool) (*replica, error) {
 	if previous := m.replica(t.ID); previous != nil {
-		signal(previous.stop)
+		wake.Signal(previous.stop)
 		<-previous.done
 	}
 	r, err := newReplica(m, t, name, filepath.Join(t.Resolved.Dirs.Secrets, haproxy.WorkDir), running)
@@ -260,12 +261,4 @@ func (m *Manager) drain(ctx context.Context, d drain) error {
 		}
 	}
 	return nil
-}
-
-// signal sends on a channel of capacity 1 without blocking.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/engine/haproxy"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/testkit/netnstest"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -141,7 +142,7 @@ func TestRotationAndUpgradeDropNoConnection(t *testing.T) {
 	install()
 	installed, _ := os.Stat(filepath.Join(dir, "haproxy"))
 	for alloc := range services {
-		signal(l.m.replica(alloc).changed)
+		wake.Signal(l.m.replica(alloc).changed)
 		l.eventually("the worker runs the new program", func() bool {
 			info, _ := l.m.replica(alloc).client.Info(t.Context())
 			running, _ := os.Stat(fmt.Sprintf("/proc/%d/exe", info.PID))

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -142,7 +143,7 @@ func (r *replica) run(ctx context.Context) {
 	wg.Go(func() {
 		r.m.cfg.Resources.Source(traffickind.LoadBalancer.Name)(ctx, func(key controller.Key) {
 			if key.Namespace == r.namespace && key.Name == r.name {
-				signal(r.changed)
+				wake.Signal(r.changed)
 			}
 		})
 	})
@@ -158,13 +159,13 @@ func (r *replica) receiveWakeUps() {
 		if _, _, err := r.wakeSocket.ReadFrom(buffer); err != nil {
 			return
 		}
-		signal(r.woken)
+		wake.Signal(r.woken)
 		time.Sleep(pollInterval)
 		_ = r.wakeSocket.SetReadDeadline(time.Now().Add(time.Millisecond))
 		for err := error(nil); err == nil; {
 			_, _, err = r.wakeSocket.ReadFrom(buffer)
 		}
-		signal(r.woken)
+		wake.Signal(r.woken)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/fleet/telemetry"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -93,10 +94,7 @@ func New(cfg Config) *Governor {
 
 // PolicyChanged makes the governor read its policy again. It does not block.
 func (g *Governor) PolicyChanged() {
-	select {
-	case g.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(g.changed)
 }
 
 // Run governs the node until ctx is cancelled.

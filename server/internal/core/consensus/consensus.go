@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 )
 
@@ -233,21 +234,13 @@ func (c *Consensus) start() (_ *running, err error) {
 		HTTPAddress: c.conf.HTTPAddress, Version: c.conf.Version, Cluster: c.conf.Cluster, Expect: c.conf.BootstrapExpect,
 		Formed: formed(r.raft), Set: string(set), FeatureLevel: c.conf.FeatureLevel}
 	r.self.AuthMode, r.self.ConfiguredAuthMode = c.conf.AuthModes()
-	gossip, err := c.conf.StartGossip(r.self, func() { signal(r.wake); signal(r.reconcile); signal(c.observed) })
+	gossip, err := c.conf.StartGossip(r.self, func() { wake.Signal(r.wake); wake.Signal(r.reconcile); wake.Signal(c.observed) })
 	if err != nil {
 		return nil, errors.Join(err, r.raft.Shutdown().Error())
 	}
 	r.gossip = &pool{Gossip: gossip, barred: c.barred}
 	c.running.Store(r)
 	return r, nil
-}
-
-// signal signals a channel of capacity 1 without blocking.
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }
 
 // formed reports whether the server has a Raft configuration.

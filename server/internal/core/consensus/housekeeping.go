@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // Observed receives a value when Leader or Members may have changed, and about once a second. It has one consumer.
@@ -19,7 +21,7 @@ func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	observer := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		if ok {
-			signal(c.observed) // update may be waiting for gossip
+			wake.Signal(c.observed) // update may be waiting for gossip
 		}
 		return ok
 	})
@@ -29,7 +31,7 @@ func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	defer tick.Stop()
 	h := housekeeper{c: c, r: r, states: map[string]State{}}
 	for {
-		signal(c.observed)
+		wake.Signal(c.observed)
 		h.update()
 		select {
 		case <-ctx.Done():

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // maxGroup limits the entries in one sync, one replication message and one FSM batch. See
@@ -98,7 +100,7 @@ func (m *meteredFSM) ApplyBatch(logs []*raft.Log) []any {
 	m.batches.Add(1)
 	last := commands[len(commands)-1]
 	m.newest.Store(&position{last.Index, last.Term})
-	signal(m.appliedSignal)
+	wake.Signal(m.appliedSignal)
 	return out
 }
 

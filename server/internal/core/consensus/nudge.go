@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // nudge sends the commit index to followers as soon as the leader has applied the last entry in
@@ -33,7 +35,7 @@ func (c *Consensus) nudge(ctx context.Context, r *running) {
 				go func() { // returns at the latest when the transport closes
 					c.nudgeOne(r, s, newest)
 					followers.end(s.ID)
-					signal(c.fsm.appliedSignal) // another entry may have been applied meanwhile
+					wake.Signal(c.fsm.appliedSignal) // another entry may have been applied meanwhile
 				}()
 			}
 		}

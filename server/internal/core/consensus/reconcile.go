@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // maxPromotionLag is the maximum lag, in entries, at which a nonvoter is promoted. A server
@@ -166,7 +168,7 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 		v := c.view(r, gone)
 		if v.set != last.set || !slices.Equal(v.peers, last.peers) || !maps.Equal(v.members, last.members) {
 			last = view{set: v.set, peers: slices.Clone(v.peers), members: maps.Clone(v.members)}
-			signal(c.changed)
+			wake.Signal(c.changed)
 		}
 		c.warnForeign(v, foreign)
 		c.excludeOutdated(v, outdated)

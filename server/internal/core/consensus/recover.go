@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -95,7 +96,7 @@ func (s *Survivor) Recover() (backup string, err error) {
 	if err := os.Rename(filepath.Join(staging, raftDir), s.stores.dir); err != nil {
 		return "", errors.Join(err, checkInterruptedRecovery(s.dataDir))
 	}
-	return backup, errors.Join(syncDir(s.dataDir), os.Remove(staging))
+	return backup, errors.Join(atomicfile.Sync(s.dataDir), os.Remove(staging))
 }
 
 // stage writes the recovered stores under dir.
@@ -114,7 +115,7 @@ func (s *Survivor) stage(dir string) error {
 		stores.Stable.Set(keyServerID, []byte(self.ID)),
 		stores.Stable.Set(keySet, []byte(newID())),
 		stores.Stable.SetUint64(keyCurrentTerm, s.Term),
-		stores.Close(), syncDir(stores.dir))
+		stores.Close(), atomicfile.Sync(stores.dir))
 }
 
 // checkInterruptedRecovery keeps a server from starting empty after a crash between Recover's renames.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -41,7 +42,7 @@ func Seed(dataDir string, file io.Reader, fsm raft.FSM) error {
 	if err := os.Rename(filepath.Join(staging, raftDir), target); err != nil {
 		return err
 	}
-	return syncDir(dataDir)
+	return atomicfile.Sync(dataDir)
 }
 
 // inheritOwner changes the owner of the tree dir/name to the owner of dir, if the process runs as

@@ -16,6 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 )
 
@@ -224,7 +225,7 @@ func (c *Consensus) amend(spool *os.File, size int64) (*io.SectionReader, error)
 func (c *Consensus) restore(ctx context.Context, info SnapshotInfo, state io.Reader) error {
 	err := c.await(context.WithoutCancel(ctx), "restoring the snapshot", func(r *running) raft.Future {
 		err := r.raft.Restore(&raft.SnapshotMeta{Version: 1, Index: info.Index, Term: info.Term, Size: info.Size}, state, 0)
-		signal(r.renew)
+		wake.Signal(r.renew)
 		return completedFuture{err}
 	})
 	return err

@@ -14,6 +14,8 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 	"go.etcd.io/bbolt"
+
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 // The stable store has two buckets. Each value is followed by its CRC-32C, because bbolt checksums
@@ -118,16 +120,7 @@ func makeStable(dir, path string) error {
 	if err := os.Rename(tmp, path); err != nil {
 		return err
 	}
-	return syncDir(dir)
-}
-
-// syncDir makes renames in dir durable.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return atomicfile.Sync(dir)
 }
 
 // verify checks the checksum of every stored value.

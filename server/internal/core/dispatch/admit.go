@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/times"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -174,7 +175,7 @@ func (l *liveness) claim(req *berthv1.ClaimNodeRequest, now time.Time) *berthv1.
 		l.nodes[id] = lastHeartbeat{at: h.at, server: claimant.GetServerId(), instance: claimant.GetInstanceId()}
 		return nil
 	}
-	h.at = later(h.at, now) // keep the node ready during the probe
+	h.at = times.Later(h.at, now) // keep the node ready during the probe
 	l.nodes[id] = h
 	return &berthv1.NodeHolder{ServerId: h.server, InstanceId: h.instance}
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -69,10 +70,7 @@ func (s *session) follow(ctx context.Context, topics []*berthv1.Topic) {
 	f.mu.Lock()
 	f.topics = slices.DeleteFunc(slices.Clone(topics), (*berthv1.Topic).GetPublishedPorts)
 	f.mu.Unlock()
-	select {
-	case f.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(f.changed)
 }
 
 func (s *session) sendPublished(ports []berthv1.PortRange) {

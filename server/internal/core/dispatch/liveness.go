@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/times"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -65,7 +66,7 @@ func (l *liveness) touch(server string, at time.Time, nodes ...string) (duplicat
 	defer l.mu.Unlock()
 	for _, node := range nodes {
 		h := l.nodes[node]
-		h.at = later(at, h.at)
+		h.at = times.Later(at, h.at)
 		if h.server != "" && h.server != server {
 			h.instance = ""
 			h.switches++
@@ -79,13 +80,6 @@ func (l *liveness) touch(server string, at time.Time, nodes ...string) (duplicat
 		l.nodes[node] = h
 	}
 	return duplicates
-}
-
-func later(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return b
-	}
-	return a
 }
 
 // sessionClosed records that a node's session with that server has closed.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/internal/lib/panics"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -44,10 +45,7 @@ func (r *reports) add(encoded []byte, done func(error)) {
 	r.mu.Lock()
 	r.waiting = append(r.waiting, report{encoded, done})
 	r.mu.Unlock()
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(r.wake)
 }
 
 // reportTimeout bounds one batch. Agents resend unacknowledged reports.

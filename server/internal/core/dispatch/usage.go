@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -62,10 +63,7 @@ func (q *usageQueue) add(report *berthv1.UsageReport) {
 	if report.GetUrgent() {
 		signal = q.urgent
 	}
-	select {
-	case signal <- struct{}{}:
-	default:
-	}
+	wake.Signal(signal)
 }
 
 func (q *usageQueue) take() []*berthv1.RecordUsageRequest {

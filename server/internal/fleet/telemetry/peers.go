@@ -26,13 +26,6 @@ var errNotOpen = problem.New(problem.Unavailable, "", "the usage history is not 
 // Behind returns a channel that signals that the other servers may have steps which the archive lacks.
 func (s *Store) Behind() <-chan struct{} { return s.behind }
 
-func (s *Store) signalBehind() {
-	select {
-	case s.behind <- struct{}{}:
-	default:
-	}
-}
-
 // Pull copies the steps that a peer has added since the last pull. Of two versions of a step, the one with more
 // measurements wins, so that servers converge in any order and nothing is counted twice.
 func (s *Store) Pull(ctx context.Context, peerID string, peer berthv1.UsagePeerServiceClient) error {

@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
@@ -85,7 +86,7 @@ func (s *Store) ensureArchive(path string, c Config) error {
 			return err
 		}
 		s.setArchive(a)
-		s.signalBehind()
+		wake.Signal(s.behind)
 	}
 	if !s.archive.foreign() {
 		return s.archive.claim()

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 )
@@ -90,7 +91,7 @@ func (s *Store) reset() {
 // Lead deletes expired data until ctx is cancelled, and then saves the history and empties the memory.
 func (s *Store) Lead(ctx context.Context) {
 	defer s.reset()
-	s.signalBehind() // a follower may have copied more from the last leader
+	wake.Signal(s.behind) // a follower may have copied more from the last leader
 	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
 	for {

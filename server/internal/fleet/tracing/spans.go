@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/lib/otlp"
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -32,13 +33,13 @@ func requestTime(a *berthv1.Alloc, job *berthv1.Job, previous *berthv1.Alloc, ev
 // record emits the spans of an allocation that is no longer pending.
 func record(ctx context.Context, tracer trace.Tracer, a *berthv1.Alloc, requested time.Time) {
 	placed := a.GetCreateTime().AsTime()
-	end := later(placed, a.GetModifyTime().AsTime())
+	end := times.Later(placed, a.GetModifyTime().AsTime())
 	// Tasks have the times of the agent's clock, which may differ from the servers'.
 	within := func(t *timestamppb.Timestamp) time.Time {
 		if t == nil || t.AsTime().After(end) {
 			return end
 		}
-		return later(placed, t.AsTime())
+		return times.Later(placed, t.AsTime())
 	}
 	ctx, root := tracer.Start(context.WithValue(ctx, traceIDKey{}, otlp.TraceID(a)), "start allocation", trace.WithNewRoot(), trace.WithTimestamp(requested),
 		trace.WithAttributes(otlp.Attributes(a)...), trace.WithAttributes(
@@ -66,18 +67,11 @@ func record(ctx context.Context, tracer trace.Tracer, a *berthv1.Alloc, requeste
 		if t.GetFailed() {
 			span.SetStatus(codes.Error, t.GetEvents()[len(t.GetEvents())-1].GetMessage())
 		}
-		span.End(trace.WithTimestamp(later(received, within(t.GetStartTime()))))
+		span.End(trace.WithTimestamp(times.Later(received, within(t.GetStartTime()))))
 	}
 	start("deliver", placed).End(trace.WithTimestamp(delivered))
 	if s := a.GetStatus(); s != berthv1.Alloc_running && s != berthv1.Alloc_complete {
 		root.SetStatus(codes.Error, cmp.Or(a.GetStatusReason(), s.String()))
 	}
 	root.End(trace.WithTimestamp(end))
-}
-
-func later(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return b
-	}
-	return a
 }

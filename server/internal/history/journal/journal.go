@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/server/internal/core/boltfile"
 )
 
@@ -125,7 +126,7 @@ func (j *Journal) Run(ctx context.Context) {
 		case <-j.queued:
 			if delay.Sleep(ctx, flushDelay) == nil && j.Sync() != nil {
 				delay.Sleep(ctx, retryDelay)
-				signal(j.queued)
+				wake.Signal(j.queued)
 			}
 		}
 	}
@@ -142,20 +143,13 @@ func (j *Journal) Close() {
 	j.file, j.closed = nil, true
 }
 
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // Append queues the records of a log entry.
 func (j *Journal) Append(e Entry) {
 	size := e.size()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.newest = max(j.newest, e.Span.Last)
-	signal(j.queued)
+	wake.Signal(j.queued)
 	// A baseline of any size must fit once Lost has asked for it. Otherwise every later entry would build another.
 	if j.queuedBytes+size <= maxQueued || j.queuedBytes < maxQueued/2 {
 		j.queue, j.queuedBytes = append(j.queue, e), j.queuedBytes+size
@@ -332,7 +326,7 @@ func (j *Journal) publish(err error) {
 	known := j.status.Spans.Gaps()
 	for _, gap := range j.meta.Spans.Gaps() {
 		if !slices.ContainsFunc(known, func(k Span) bool { return k.First <= gap.First && gap.Last <= k.Last }) {
-			signal(j.gapped)
+			wake.Signal(j.gapped)
 		}
 	}
 	if err != nil && j.status.Err == nil {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/lib/panics"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/journal"
@@ -92,10 +93,7 @@ func (r *Recorder) Applied(tx *state.Tx, entry *berthv1.LogEntry) {
 	r.revision, r.restored = tx.Revision(), false
 	r.journal.Append(journal.Entry{ClusterID: tx.ClusterID(), Span: span, Records: b.records})
 	if b.numbers[journal.Jobs] > 0 {
-		select {
-		case r.finished <- struct{}{}:
-		default:
-		}
+		wake.Signal(r.finished)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 )
@@ -55,10 +56,7 @@ func (k *Keeper) Lost(ctx context.Context, digests []string) map[string]bool {
 
 // rescan triggers Run's search for missing files.
 func (k *Keeper) rescan() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(k.wake)
 }
 
 // Mark sets Missing in the images whose files are lost. The caller must own the images.

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/network/networkkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -183,10 +184,7 @@ func (s *Service) configure(next *berthv1.SyncOVNRequest) error {
 		return err
 	}
 	s.local = proto.CloneOf(next) // the leader passes its own status to its own server
-	select {
-	case s.configured <- struct{}{}:
-	default:
-	}
+	wake.Signal(s.configured)
 	return nil
 }
 

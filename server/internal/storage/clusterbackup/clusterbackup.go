@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/storage/backup/cluster"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
@@ -110,10 +111,7 @@ func (s *Service) Stored(ctx context.Context, target string) (stored []*berthv1.
 // BackUp creates a backup outside the schedule.
 func (s *Service) BackUp(ctx context.Context) (*berthv1.ClusterBackup, error) {
 	defer func() {
-		select {
-		case s.changed <- struct{}{}:
-		default:
-		}
+		wake.Signal(s.changed)
 	}()
 	status, err := s.sync(ctx, true)
 	return status.GetLastBackup(), err

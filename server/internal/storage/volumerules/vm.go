@@ -59,7 +59,7 @@ func (vm *VM) Returns(v *berthv1.Volume) bool {
 
 // VMOf returns a task of an allocation as a VM. group is that of the allocation's job version, or nil.
 func VMOf(s State, a *berthv1.Alloc, group *berthv1.Group, task string) *VM {
-	vm := &VM{Alloc: a, Group: group, Task: taskNamed(group, task)}
+	vm := &VM{Alloc: a, Group: group, Task: group.TaskNamed(task)}
 	for _, d := range vm.Task.VMVolumes() {
 		for _, request := range group.GetVolumes() {
 			grant := GrantOf(request, a.GetNamespace(), a.GetIndex())
@@ -73,15 +73,6 @@ func VMOf(s State, a *berthv1.Alloc, group *berthv1.Group, task string) *VM {
 		}
 	}
 	return vm
-}
-
-func taskNamed(group *berthv1.Group, name string) *berthv1.Task {
-	for _, t := range group.GetTasks() {
-		if t.GetName() == name {
-			return t
-		}
-	}
-	return nil
 }
 
 func (vm *VM) volume(id string) *berthv1.Volume {
@@ -290,7 +281,7 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 	}
 	if vm.Reverted != nil {
 		out.Warnings = append(out.Warnings, vm.Reverted.Warnings...)
-	} else if then := taskNamed(Definition(s), s.GetTask()); then != nil &&
+	} else if then := Definition(s).TaskNamed(s.GetTask()); then != nil &&
 		(!proto.Equal(then.GetConfig(), vm.Task.GetConfig()) || !proto.Equal(then.GetResources(), vm.Task.GetResources())) {
 		warn("the VM keeps its current settings, which have changed since version %d of job %s", s.GetJobVersion(), s.GetJob())
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -96,7 +97,7 @@ func (t *term) publish(context.Context, struct{}) (again time.Duration, err erro
 	t.offer = o
 	for _, p := range t.peers {
 		if p.link != nil {
-			signal(p.link.changed)
+			wake.Signal(p.link.changed)
 		}
 	}
 	return again, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -89,7 +90,7 @@ func (t *term) remove(ctx context.Context, region string) error {
 	var l *link
 	t.withPeer(region, func(p *peer) { l = p.link })
 	if l != nil {
-		signal(l.goodbye)
+		wake.Signal(l.goodbye)
 		delay.Sleep(l.ctx, goodbyeTimeout)
 	}
 	if err := t.discard(ctx, region); err != nil {
@@ -177,12 +178,4 @@ func (t *term) derive(r *record, p *peer) (state, reason string) {
 
 func (m *Manager) change(ctx context.Context, c *berthv1.ResourceChanged) error {
 	return controllers.Commit(ctx, m.cfg.Propose, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ResourceChanged{ResourceChanged: c} })
-}
-
-// signal sends on a channel of capacity 1 without blocking.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -120,8 +121,8 @@ func (m memory) advance(o observation) memory {
 		need = max(need, measured.atMost)
 	}
 	m.recordNeed(o.now, need)
-	m.lastActive = later(m.lastActive, o.activity.last)
-	if m.quietSince = later(m.quietSince, m.lastActive); restart || !o.activity.known || o.noneReady || o.version != m.version {
+	m.lastActive = times.Later(m.lastActive, o.activity.last)
+	if m.quietSince = times.Later(m.quietSince, m.lastActive); restart || !o.activity.known || o.noneReady || o.version != m.version {
 		m.quietSince = o.now
 	}
 	if count > 0 {
@@ -131,13 +132,6 @@ func (m memory) advance(o observation) memory {
 	}
 	m.observed, m.version = o.now, o.version
 	return m
-}
-
-func later(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return b
-	}
-	return a
 }
 
 // decision is the result of decide. A nil standby selects scaling.standby.

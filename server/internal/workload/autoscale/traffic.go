@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/times"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -85,7 +86,7 @@ func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Grou
 		if t.missing == "" && hasSilentSidecar(view, load) {
 			t.missing = fmt.Sprintf("a sidecar that called service %s does not report", name)
 		}
-		t.routed, t.lastRequest = true, later(t.lastRequest, load.LastRequest)
+		t.routed, t.lastRequest = true, times.Later(t.lastRequest, load.LastRequest)
 		if len(load.Replicas) > 0 || meshOnly {
 			if t.rate == nil {
 				t.rate, t.concurrency = new(0.0), new(0.0)

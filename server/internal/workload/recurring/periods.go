@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/lib/times"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -47,14 +48,14 @@ func (b boundary) after(t time.Time) time.Time {
 // latest returns the last time up to t, or zero.
 func (b boundary) latest(t time.Time) time.Time {
 	for range maxTies {
-		times := b.own.Newest(t.Add(-lookBack), t, 1)
-		if len(times) == 0 {
+		newest := b.own.Newest(t.Add(-lookBack), t, 1)
+		if len(newest) == 0 {
 			break
 		}
-		if !b.tie(times[0]) {
-			return times[0]
+		if !b.tie(newest[0]) {
+			return newest[0]
 		}
-		t = times[0].Add(-time.Second)
+		t = newest[0].Add(-time.Second)
 	}
 	return time.Time{}
 }
@@ -81,32 +82,25 @@ func periods(r *berthv1.Reservation, from, until time.Time, limit int) (*berthv1
 	}
 	bounds := &berthv1.ReservationPeriod{EndTime: r.GetEndTime()}
 	first := r.GetStartTime().AsTime()
-	from = later(from, first)
+	from = times.Later(from, first)
 	// The current period keeps its real start, so that it is also current for a server whose clock is behind.
-	start := begin.after(later(end.latest(from), from.Add(-lookBack)))
+	start := begin.after(times.Later(end.latest(from), from.Add(-lookBack)))
 	out := &berthv1.ReservationPeriods{}
 	for len(out.GetPeriods()) < limit && (until.IsZero() || start.Before(until)) {
 		var stop time.Time
 		if !start.IsZero() {
 			stop = end.after(start)
 		}
-		if out.Final = stop.IsZero() || bounds.EndedBy(later(start, from)); out.GetFinal() {
+		if out.Final = stop.IsZero() || bounds.EndedBy(times.Later(start, from)); out.GetFinal() {
 			break
 		}
-		p := &berthv1.ReservationPeriod{StartTime: timestamppb.New(later(start, first)), EndTime: timestamppb.New(stop)}
+		p := &berthv1.ReservationPeriod{StartTime: timestamppb.New(times.Later(start, first)), EndTime: timestamppb.New(stop)}
 		if bounds.EndedBy(stop) {
 			p.EndTime = r.GetEndTime()
 		}
 		out.Periods, start = append(out.Periods, p), begin.after(stop)
 	}
 	return out, nil
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // Calendar compares a new reservation's periods with those of others.
@@ -134,7 +128,7 @@ func Prepare(r *berthv1.Reservation, now time.Time) (*Calendar, error) {
 // Overlap returns the first future time at which the reservation and another are both active,
 // whatever their nodes.
 func (c *Calendar) Overlap(other *berthv1.Reservation) (at time.Time, overlap bool) {
-	from := later(c.now, later(c.r.GetStartTime().AsTime(), other.GetStartTime().AsTime()))
+	from := times.Later(c.now, times.Later(c.r.GetStartTime().AsTime(), other.GetStartTime().AsTime()))
 	expand := func(r *berthv1.Reservation) []*berthv1.ReservationPeriod {
 		if r.GetSchedule() == nil {
 			return slices.DeleteFunc(r.Periods(), func(p *berthv1.ReservationPeriod) bool { return p.EndedBy(from) })
@@ -149,7 +143,7 @@ func (c *Calendar) Overlap(other *berthv1.Reservation) (at time.Time, overlap bo
 		c.own[from] = expand(c.r)
 	}
 	at, overlap = berthv1.FirstOverlap(c.own[from], expand(other))
-	return later(at, from), overlap
+	return times.Later(at, from), overlap
 }
 
 // CheckOverlaps returns an error if a node of r is reserved at the same time. The FSM repeats the check,

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/times"
 	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -84,7 +85,7 @@ func updatable(view *state.View, job *berthv1.Job, a *berthv1.Alloc) bool {
 
 // follow returns the state of a job whose current version the rollout has written.
 func (r *Rollout) follow(view *state.View, job *berthv1.Job, now time.Time) *Progress {
-	done, total, last := 0, 0, latest(job.GetSubmitTime().AsTime(), r.Start)
+	done, total, last := 0, 0, times.Later(job.GetSubmitTime().AsTime(), r.Start)
 	for a := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
 		current := a.GetJobVersion() == job.GetVersion()
 		if current && (a.Wanted() || a.GetStatus() == berthv1.Alloc_failed) {
@@ -111,7 +112,7 @@ func (r *Rollout) follow(view *state.View, job *berthv1.Job, now time.Time) *Pro
 	case d.Active():
 	case done == total:
 		return &Progress{Job: job, State: workloadkind.SidecarCurrent}
-	case !r.Held && now.Sub(latest(last, lastStart(view, job))) > r.Deadline:
+	case !r.Held && now.Sub(times.Later(last, lastStart(view, job))) > r.Deadline:
 		return &Progress{Job: job, State: workloadkind.SidecarFailed, Reason: fmt.Sprintf("no progress for %s; %s", r.Deadline, reason)}
 	}
 	return &Progress{Job: job, State: workloadkind.SidecarUpdating, Reason: reason}
@@ -138,19 +139,12 @@ func lastStart(view *state.View, job *berthv1.Job) (last time.Time) {
 		if a.GetJobVersion() != job.GetVersion() {
 			continue
 		}
-		last = latest(last, a.GetCreateTime().AsTime())
+		last = times.Later(last, a.GetCreateTime().AsTime())
 		for _, st := range a.GetTasks() {
 			if st.GetUpdate().GetAppliedVersion() == job.GetVersion() && st.GetCrashes().GetCount() == 0 {
-				last = latest(last, st.GetStartTime().AsTime())
+				last = times.Later(last, st.GetStartTime().AsTime())
 			}
 		}
 	}
 	return last
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -180,7 +181,7 @@ func isHealthy(a *berthv1.Alloc) bool {
 // undecidedSince returns when an instance's health became undecided: at its placement, or at an update
 // that changed its health criteria.
 func undecidedSince(a *berthv1.Alloc) time.Time {
-	return latest(a.GetCreateTime().AsTime(), a.GetHealthTime().AsTime())
+	return times.Later(a.GetCreateTime().AsTime(), a.GetHealthTime().AsTime())
 }
 
 // missedDeadline reports whether an instance with manual health has passed its healthy deadline.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -52,7 +53,7 @@ func (r *reconciler) waitFor(g *group, a *berthv1.Alloc) nodeWait {
 		wait.lostAt = down.Add(indefinitely)
 	case g.spec.GetStateful() != nil:
 	case g.keepsDisks():
-		wait.lostAt = latest(wait.lostAt, down.Add(berthv1.DefaultHostGrace))
+		wait.lostAt = times.Later(wait.lostAt, down.Add(berthv1.DefaultHostGrace))
 	case r.drainDue(a):
 		return nodeWait{}
 	default:
@@ -67,7 +68,7 @@ func (r *reconciler) defaultWait(node *berthv1.Node) (wait nodeWait) {
 	if r.Turn != nil {
 		wait.turn = r.Turn(node.GetId())
 	}
-	wait.lostAt = latest(latest(node.GetStatusTime().AsTime(), r.Listening), wait.turn.At).Add(outageGrace)
+	wait.lostAt = times.Later(times.Later(node.GetStatusTime().AsTime(), r.Listening), wait.turn.At).Add(outageGrace)
 	return wait
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
@@ -43,7 +44,7 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 	node := r.Node(a.GetNodeId())
 	deadline, ok := r.fencedAt(g, a)
 	if ok && (g.hasLostAfter() || g.spec.Leased()) { // otherwise stop_after alone sets the deadline
-		deadline = latest(deadline, r.waitFor(g, a).lostAt)
+		deadline = times.Later(deadline, r.waitFor(g, a).lostAt)
 	}
 	if node == nil {
 		r.markLost(g, a)
@@ -90,7 +91,7 @@ func (r *reconciler) fencedAt(g *group, a *berthv1.Alloc) (time.Time, bool) {
 	case spec.Leased():
 		return down.Add(disconnectMargin), true // allows time for an agent that is only restarting
 	case r.fencedByPools(g, a):
-		return latest(latest(down, r.Listening).Add(disconnectMargin), r.defaultWait(node).turn.At), true
+		return times.Later(times.Later(down, r.Listening).Add(disconnectMargin), r.defaultWait(node).turn.At), true
 	}
 	return volumerules.StoppedBy(spec, node)
 }

@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"slices"
-	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -312,12 +311,4 @@ func (r *reconciler) recordHeld(g *group, holder *berthv1.Alloc) {
 	if g.outcome.Explanation == nil {
 		g.outcome.Explanation = r.explainHeld(g, holder)
 	}
-}
-
-// latest returns the later of two times.
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
