@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc"
-
 	"github.com/berthd/berth/internal/core/resource"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -75,7 +73,6 @@ func TestEveryRouteAnswers(t *testing.T) {
 	c := newCluster(t, 1, withImages(t), func(config *Config) {
 		config.Peering = peering.New(peering.Config{Leader: controllers.Leader{Store: config.Store}, Health: func() *berthv1.ClusterHealth { return nil }})
 		config.History.Journal = journal.Open(journal.Config{Path: filepath.Join(t.TempDir(), "history.db"), Log: config.Logger})
-		config.History.Peers = func() map[string]grpc.ClientConnInterface { return nil }
 		t.Cleanup(config.History.Journal.Close)
 	})
 	m := c.members[0]
