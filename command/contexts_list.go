@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -80,7 +79,7 @@ func printContexts(a *cli.App, cmd *cobra.Command, results []*contextResult, one
 		err = ui.PrintJSON(a.Out, mergeJSON(results), flagText(cmd, "template"))
 	}
 	for _, t := range mergeTables(results) {
-		err = errors.Join(err, a.Table(t))
+		a.Table(t)
 	}
 	code := cli.ExitOK
 	for _, r := range results {

@@ -27,7 +27,7 @@ func versionCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			return a.Show(v, func() error { printVersion(a, v); return nil })
+			return a.Show(v, func() { printVersion(a, v) })
 		})
 	cmd.Flags().BoolVar(&server, "server", false, "show the server's version")
 	return a.WithOutput(cmd)

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/lib/freeport"
 	"github.com/berthd/berth/problem"
@@ -199,13 +199,12 @@ func (h *host) stopJobs(ctx context.Context) error {
 
 // watch waits until done returns true for the job's only group.
 func (h *host) watch(ctx context.Context, job string, done func(*berthv1.GroupSummary) bool) error {
-	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		s, err := h.api.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Job: job, Index: index, Wait: wait}, grpc.Header(&header))
+	return cli.Watch(ctx, func(index uint64, wait *durationpb.Duration, header grpc.CallOption) (bool, error) {
+		s, err := h.api.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Job: job, Index: index, Wait: wait}, header)
 		if err != nil {
-			return 0, false, err
+			return false, err
 		}
-		return client.FreshnessOf(header).Index, done(s.GetGroups()[0]), nil
+		return done(s.GetGroups()[0]), nil
 	})
 }
 

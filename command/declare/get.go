@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -13,9 +12,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/security"
-	"github.com/berthd/berth/command/traffic"
 	"github.com/berthd/berth/internal/core/apply"
-	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -36,7 +33,8 @@ func GetCommand(a *cli.App) *cobra.Command {
 			case !slices.Contains([]string{"", "text", "hcl", "yaml", "json"}, format):
 				return cli.UsageError(cmd, "unknown format %q; use hcl, yaml, json or text", format)
 			case len(args) == 0:
-				return listKinds(a, cluster)
+				listKinds(a, cluster)
+				return nil
 			case len(args) > 1 && (all || args[0] == "all"):
 				return cli.UsageError(cmd, "a name needs one kind and one namespace")
 			}
@@ -44,15 +42,13 @@ func GetCommand(a *cli.App) *cobra.Command {
 			if all {
 				namespace = "*"
 			}
-			objects, columns, err := findObjects(ctx, a, cluster, namespace, args)
+			objects, err := findObjects(ctx, a, cluster, namespace, args)
 			if err != nil {
 				return err
 			}
 			if format == "" || format == "text" {
-				if len(args) == 2 && objects[0].Kind == traffickind.LoadBalancer.Name {
-					return traffic.ShowLoadBalancer(ctx, a, c, objects[0].Stored.(*berthv1.Resource), objects[0].Status)
-				}
-				return printObjects(a, objects, columns, args[0] == "all")
+				a.AllNamespaces = all
+				return listing{a, namespace, objects}.print(ctx, cluster, args)
 			}
 			var export *apply.Export
 			if args[0] == "all" && format != "json" { // programs read JSON as a list of everything
@@ -73,17 +69,15 @@ func GetCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func listKinds(a *cli.App, cluster *apply.Cluster) error {
-	t := ui.NewTable(ui.Column{Title: "KIND"}, ui.Column{Title: "NAMESPACED"}, ui.Column{Title: "PRUNED"})
-	word := map[bool]string{true: "yes", false: "no"}
-	for _, k := range cluster.Kinds {
-		t.Add(k.Name, word[k.Namespaced], word[!k.Persistent])
-	}
-	return a.Table(t)
+func listKinds(a *cli.App, cluster *apply.Cluster) {
+	cli.Table[*apply.Kind]{
+		Columns: []ui.Column{{Title: "KIND"}, {Title: "NAMESPACED"}, {Title: "PRUNED"}},
+		Row:     func(k *apply.Kind) []any { return []any{k.Name, ui.YesNo(k.Namespaced), ui.YesNo(!k.Persistent)} },
+	}.Print(a, cluster.Kinds)
 }
 
-// findObjects returns the objects that KIND [NAME...] selects, and the titles of their own columns.
-func findObjects(ctx context.Context, a *cli.App, cluster *apply.Cluster, namespace string, args []string) (objects []*apply.Object, columns []string, _ error) {
+// findObjects returns the objects that KIND [NAME...] selects.
+func findObjects(ctx context.Context, a *cli.App, cluster *apply.Cluster, namespace string, args []string) (objects []*apply.Object, _ error) {
 	if args[0] == "all" {
 		var denied []string
 		for _, kind := range cluster.Kinds {
@@ -94,54 +88,30 @@ func findObjects(ctx context.Context, a *cli.App, cluster *apply.Cluster, namesp
 			case problem.Unsupported: // such as policies without access control
 			default:
 				if objects = append(objects, some...); err != nil {
-					return nil, nil, err
+					return nil, err
 				}
 			}
 		}
 		if len(denied) > 0 {
 			a.Note("Omitted the kinds that you may not read: %s.", strings.Join(denied, ", "))
 		}
-		return objects, nil, nil
+		return objects, nil
 	}
 	kind, err := cluster.Kind(args[0])
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if len(args) == 1 {
-		objects, err = kind.List(ctx, namespace)
-		return objects, kind.Columns, err
+		return kind.List(ctx, namespace)
 	}
 	for _, name := range args[1:] {
 		o, err := kind.Get(ctx, kind.ID(namespace, name))
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		objects = append(objects, o)
 	}
-	return objects, kind.Columns, nil
-}
-
-func printObjects(a *cli.App, objects []*apply.Object, columns []string, withKind bool) error {
-	if len(objects) == 0 {
-		a.Note("No objects found.")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "KIND", Drop: 1}, ui.Column{Title: "NAME", Shrink: 12}, cli.NamespaceColumn, ui.Column{Title: "STATUS"})
-	for i, title := range columns {
-		t.Columns = append(t.Columns, ui.Column{Title: strings.ToUpper(title), Drop: 2 + i})
-	}
-	t.Columns = append(t.Columns, ui.Column{Title: "REASON", Drop: 1, Shrink: 12})
-	for _, o := range objects {
-		row := []any{"", o.Name, o.Namespace, ui.Status(o.Status)}
-		if withKind {
-			row[0] = o.Kind
-		}
-		for _, value := range append(o.Columns, make([]string, len(columns))...)[:len(columns)] { // the server may know other columns
-			row = append(row, value)
-		}
-		t.Add(append(row, o.Reason)...)
-	}
-	return a.Table(t)
+	return objects, nil
 }
 
 func printDocuments(a *cli.App, docs []*jobspec.Document, syntax jobspec.Syntax) error {
@@ -159,21 +129,17 @@ func DescribeCommand(a *cli.App) *cobra.Command {
 		if _, err := cluster.Kind(args[0]); err != nil {
 			return err
 		}
-		objects, _, err := findObjects(ctx, a, cluster, c.Namespace(), args)
+		objects, err := findObjects(ctx, a, cluster, c.Namespace(), args)
 		if err != nil {
 			return err
 		}
 		o := objects[0]
 		a.Printf("%s  %s\n", a.Paint(ui.Bold, o.ID.String()), a.Status(o.Status))
-		field := func(name string, values ...string) {
-			if text := strings.Join(values, ", "); text != "" {
-				a.Printf("%-11s %s\n", name, ui.OneLine(text))
-			}
-		}
+		field := a.Fields(11)
 		field("Reason", o.Reason)
 		if r, ok := o.Stored.(*berthv1.Resource); ok {
 			a.Printf("Generation  %d (observed: %d), revision %d\n", r.GetGeneration(), r.GetStatus().GetObservedGeneration(), r.GetSpecRevision())
-			field("Created", ui.Ago(r.GetCreateTime(), time.Now())+security.ByAuthor(r.GetCreatedBy()))
+			field("Created", ui.Ago(r.GetCreateTime())+security.ByAuthor(r.GetCreatedBy()))
 			field("Changed by", r.GetModifiedBy().GetName())
 			for _, ref := range r.GetReferences() {
 				field("Refers to", ref.Key())
@@ -193,7 +159,6 @@ func DescribeCommand(a *cli.App) *cobra.Command {
 // DeleteCommand returns `berth delete`.
 func DeleteCommand(a *cli.App) *cobra.Command {
 	var files fileFlags
-	var yes bool
 	var cmd *cobra.Command
 	cmd = a.Remote("delete [KIND] [NAME...]", "Delete objects by name, or those that files declare",
 		"Deletes the data of volumes and variables. A job is purged, unless it has disks, in which case it is only stopped. An object in use is not deleted.",
@@ -204,19 +169,18 @@ func DeleteCommand(a *cli.App) *cobra.Command {
 			cluster := apply.New(c)
 			var objects []*apply.Object
 			if len(args) > 0 {
-				objects, _, err = findObjects(ctx, a, cluster, c.Namespace(), args)
+				objects, err = findObjects(ctx, a, cluster, c.Namespace(), args)
 			} else {
 				objects, err = declaredObjects(ctx, a, cluster, &files)
 			}
 			if err != nil {
 				return err
 			}
-			return deleteObjects(ctx, a, cluster, objects, yes)
+			return deleteObjects(ctx, a, cluster, objects)
 		})
 	files.register(cmd)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }
 
 // declaredObjects returns the existing objects that files declare, users first.
@@ -245,7 +209,7 @@ func noteWaiting(a *cli.App) func(*apply.Object) {
 	}
 }
 
-func deleteObjects(ctx context.Context, a *cli.App, cluster *apply.Cluster, objects []*apply.Object, yes bool) error {
+func deleteObjects(ctx context.Context, a *cli.App, cluster *apply.Cluster, objects []*apply.Object) error {
 	if len(objects) == 0 {
 		a.Note("No objects found.")
 		return nil
@@ -254,7 +218,7 @@ func deleteObjects(ctx context.Context, a *cli.App, cluster *apply.Cluster, obje
 	for _, o := range objects {
 		names = append(names, o.ID.String()+map[string]string{"volume": " with its data", "var": " with its values"}[o.Kind])
 	}
-	if err := a.Confirm(yes, "Delete %s?", strings.Join(names, ", ")); err != nil {
+	if err := a.Confirm("Delete %s?", strings.Join(names, ", ")); err != nil {
 		return err
 	}
 	deleter := cluster.Deleter()

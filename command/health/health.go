@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -30,7 +29,7 @@ func Command(a *cli.App) *cobra.Command {
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			resp, err := listProblems(ctx, a, c)
 			if err == nil {
-				err = a.Show(resp, func() error { printProblems(a, resp); return nil })
+				err = a.Show(resp, func() { printProblems(a, resp) })
 			}
 			switch {
 			case err != nil:
@@ -84,7 +83,7 @@ func printProblems(a *cli.App, resp *berthv1.ListProblemsResponse) {
 	for _, p := range resp.GetProblems() {
 		word, style, summary := p.GetSeverity(), ui.Warn, ui.OneLine(p.GetSummary())
 		if p.GetSince() != nil {
-			summary += " (began " + ui.Ago(p.GetSince(), time.Now()) + ")"
+			summary += " (began " + ui.Ago(p.GetSince()) + ")"
 		}
 		if p.GetSilencedBy() != "" {
 			word, style, summary = "silenced", ui.Faint, summary+"; silenced by "+p.GetSilencedBy()

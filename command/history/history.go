@@ -48,7 +48,7 @@ func Command(a *cli.App) *cobra.Command {
 				return err
 			}
 			defer noteExtent(a, extent, q.GetSince(), more)
-			return cli.ShowList(a, events, func() error { printEvents(a, events); return nil })
+			return cli.ShowList(a, events, func() { printEvents(a, events) })
 		})
 	registerPeriod(cmd, &q.Since, &q.Until)
 	f := cmd.Flags()

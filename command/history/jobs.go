@@ -29,7 +29,7 @@ func jobsCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			defer noteExtent(a, extent, q.GetSince(), more)
-			return cli.ShowList(a, jobs, func() error { return printJobs(a, jobs) })
+			return cli.ShowList(a, jobs, func() { printJobs(a, jobs) })
 		})
 	registerPeriod(cmd, &q.Since, &q.Until)
 	f := cmd.Flags()
@@ -50,8 +50,8 @@ func listJobs(ctx context.Context, c *client.Client, q *berthv1.ListFinishedJobs
 	return jobs, more, extent, err
 }
 
-func printJobs(a *cli.App, jobs []*berthv1.FinishedJob) error {
-	return cli.Table[*berthv1.FinishedJob]{
+func printJobs(a *cli.App, jobs []*berthv1.FinishedJob) {
+	cli.Table[*berthv1.FinishedJob]{
 		Empty: "No finished jobs match.",
 		Columns: []ui.Column{{Title: "ID"}, {Title: "NAMESPACE", Drop: 1}, {Title: "JOB", Shrink: 16}, {Title: "USER", Drop: 2},
 			{Title: "RESULT"}, {Title: "FINISHED"}, {Title: "RAN", Drop: 3}, {Title: "REASON", Drop: 4, Shrink: 20}},
@@ -76,19 +76,20 @@ var finishedID = regexp.MustCompile(`^\d+-\d+$`)
 
 func resultCommand(a *cli.App) *cobra.Command {
 	var spec bool
-	cmd := cli.Query(a, "result JOB|ID", "Show the result, last output or spec of a finished job",
+	cmd := a.Remote("result JOB|ID", "Show the result, last output or spec of a finished job",
 		"Shows the run with an ID from berth history jobs, or the latest run of a job in the current namespace.",
-		func(ctx context.Context, c *client.Client, args []string) (*berthv1.FinishedJob, error) {
-			return findJob(ctx, c, args[0])
-		}, func(f *berthv1.FinishedJob) error {
-			if spec {
+		func(ctx context.Context, c *client.Client, args []string) error {
+			f, err := findJob(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			if spec && !a.Structured() {
 				return printSpec(a, f)
 			}
-			printResult(a, f)
-			return nil
+			return a.Show(f, func() { printResult(a, f) })
 		})
 	cmd.Flags().BoolVar(&spec, "spec", false, "print the job's spec as HCL, which berth run accepts")
-	return cmd
+	return a.WithOutput(cmd)
 }
 
 func findJob(ctx context.Context, c *client.Client, nameOrID string) (*berthv1.FinishedJob, error) {
@@ -120,11 +121,7 @@ func printSpec(a *cli.App, f *berthv1.FinishedJob) error {
 }
 
 func printResult(a *cli.App, f *berthv1.FinishedJob) {
-	field := func(name, value string) {
-		if value != "" {
-			a.Printf("%-11s %s\n", name, ui.OneLine(value))
-		}
-	}
+	field := a.Fields(11)
 	field("Job", fmt.Sprintf("%s/%s, version %d", f.GetNamespace(), f.GetName(), f.GetVersion()))
 	field("ID", f.GetId())
 	field("Result", strings.TrimSuffix(f.GetResult()+": "+f.GetReason(), ": "))

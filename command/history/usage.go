@@ -49,7 +49,7 @@ func UsageCommand(a *cli.App) *cobra.Command {
 			if asCSV {
 				return writeCSV(a.Out, report)
 			}
-			return a.Show(report, func() error { return printUsage(a, q, report) })
+			return a.Show(report, func() { printUsage(a, q, report) })
 		})
 	registerPeriod(cmd, &q.Since, &q.Until)
 	f := cmd.Flags()
@@ -72,21 +72,20 @@ func UsageCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func printUsage(a *cli.App, q *berthv1.GetUsageReportRequest, report *berthv1.UsageAccounting) error {
+func printUsage(a *cli.App, q *berthv1.GetUsageReportRequest, report *berthv1.UsageAccounting) {
 	a.Printf("From %s to %s\n", formatTime(report.GetSince()), formatTime(report.GetUntil()))
 	switch {
 	case len(report.GetRows()) > 0:
 	case q.GetIdleGpus():
 		a.Printf("No measured GPU was idle.\n")
-		return nil
+		return
 	default:
 		a.Printf("No resources were allocated.\n")
-		return nil
+		return
 	}
-	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
 	t := ui.NewTable(ui.Column{Title: strings.ToUpper(q.GetBy()), Shrink: 16}, ui.Column{Title: "USER", Drop: 4},
-		number("GPU-HOURS", 1), number("IDLE", 1), number("CPU-HOURS", 0), number("USED", 5), number("MEMORY-GIB-H", 2), number("USED", 6),
-		number("STORAGE-GIB-H", 3), number("USED-IN-VOLUMES", 7), number("ADDRESS-H", 3), number(strings.TrimSpace("COST "+ui.OneLine(report.GetPrices().GetCurrency())), 1))
+		ui.Number("GPU-HOURS", 1), ui.Number("IDLE", 1), ui.Number("CPU-HOURS", 0), ui.Number("USED", 5), ui.Number("MEMORY-GIB-H", 2), ui.Number("USED", 6),
+		ui.Number("STORAGE-GIB-H", 3), ui.Number("USED-IN-VOLUMES", 7), ui.Number("ADDRESS-H", 3), ui.Number(strings.TrimSpace("COST "+ui.OneLine(report.GetPrices().GetCurrency())), 1))
 	total := report.GetTotal()
 	add := func(name, user string, r *berthv1.UsageRow) {
 		var idle, stored, cost string
@@ -113,7 +112,7 @@ func printUsage(a *cli.App, q *berthv1.GetUsageReportRequest, report *berthv1.Us
 	if n := report.GetOmittedRows(); n > 0 {
 		defer a.Note("The total includes %s; list all with -csv.", ui.Count(n, "more row"))
 	}
-	return a.Table(t)
+	a.Table(t)
 }
 
 // labels returns the first two cells of a row.

@@ -32,7 +32,7 @@ func nodeInventory(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(hw, func() error { return node.PrintInventory(a, hw, all) })
+			return a.Show(hw, func() { node.PrintInventory(a, hw, all) })
 		})
 	cmd.Flags().StringVar(&root, "root", "/", "read the hardware from copies of /sys and /proc in this `directory`")
 	cmd.Flags().StringArrayVar(&files, "config", nil, "agent configuration `file` or directory (default "+config.DefaultDir+" without -root)")

@@ -12,7 +12,7 @@ import (
 )
 
 func raftRecover(a *cli.App) *cobra.Command {
-	var yes, dryRun bool
+	var dryRun bool
 	f := &daemon.Flags{Role: "server"}
 	cmd := a.Leaf("recover", "",
 		"Use this when a majority of the servers is permanently lost. Stop the surviving server and run this command on its host, as the server's user. "+
@@ -32,7 +32,7 @@ func raftRecover(a *cli.App) *cobra.Command {
 			if dryRun {
 				return nil
 			}
-			if err := a.Confirm(yes, "Permanently remove all other servers from the cluster?"); err != nil {
+			if err := a.Confirm("Permanently remove all other servers from the cluster?"); err != nil {
 				return err
 			}
 			backup, err := survivor.Recover()
@@ -46,6 +46,5 @@ func raftRecover(a *cli.App) *cobra.Command {
 	f.Register(cmd, []string{"data-dir"})
 	cmd.Flags().Lookup("data-dir").Usage = "data `directory` of the stopped server (default: data_dir from the configuration)"
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the last term and index without recovering")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

@@ -70,21 +70,17 @@ func DownloadImage(ctx context.Context, a *cli.App, c *client.Client, req *berth
 }
 
 func imagePublish(a *cli.App) *cobra.Command {
-	return a.Leaf("publish NAME", "Share a namespace's VM image with all namespaces",
+	return a.Remote("publish NAME", "Share a namespace's VM image with all namespaces",
 		"All versions of the image become shared, and no longer count against the namespace's quota. Needs the image-write capability.", moveImage(a, true))
 }
 
 func imageUnpublish(a *cli.App) *cobra.Command {
-	return a.Leaf("unpublish NAME", "Move a shared VM image into a namespace",
+	return a.Remote("unpublish NAME", "Move a shared VM image into a namespace",
 		"All versions of the image become private to the namespace, and count against its quota. The command fails while jobs of other namespaces use the image. Needs the image-write capability.", moveImage(a, false))
 }
 
-func moveImage(a *cli.App, shared bool) func(context.Context, []string) error {
-	return func(ctx context.Context, args []string) error {
-		c, err := a.API()
-		if err != nil {
-			return err
-		}
+func moveImage(a *cli.App, shared bool) cli.RemoteFunc {
+	return func(ctx context.Context, c *client.Client, args []string) error {
 		image, err := c.Images.MoveImage(ctx, &berthv1.MoveImageRequest{Name: args[0], Shared: shared})
 		if err != nil {
 			return err

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -59,39 +58,45 @@ func showContainerImages(ctx context.Context, a *cli.App, c *client.Client, pref
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, list, func() error { return containerImageTable(ctx, a, c, list, used) })
+	if a.Structured() {
+		return cli.ShowList(a, list, nil)
+	}
+	return printContainerImages(ctx, a, c, list, used)
 }
 
-// appendContainerImages prints the table of VM images and then that of container images. It omits an
+// printImages prints the table of VM images and then that of container images. It omits an
 // empty table if the other has rows.
-func appendContainerImages(ctx context.Context, a *cli.App, c *client.Client, vms *ui.Table, hasVMs bool, prefix string) error {
+func printImages(ctx context.Context, a *cli.App, c *client.Client, vms []*berthv1.Image, prefix string) error {
 	list, used, err := listContainerImages(ctx, c, prefix, false)
 	if err != nil && !problem.Is(err, problem.Denied) {
 		return err
 	}
-	if hasVMs || len(list) == 0 {
-		if err := a.Table(vms); err != nil || len(list) == 0 {
-			return err
+	if len(vms) > 0 || len(list) == 0 {
+		imageTable.Print(a, vms)
+		if len(list) == 0 {
+			return nil
 		}
 		a.Printf("\n")
 	}
-	return containerImageTable(ctx, a, c, list, used)
+	return printContainerImages(ctx, a, c, list, used)
 }
 
-func containerImageTable(ctx context.Context, a *cli.App, c *client.Client, list []*berthv1.ContainerImage, used uint64) error {
+func printContainerImages(ctx context.Context, a *cli.App, c *client.Client, list []*berthv1.ContainerImage, used uint64) error {
 	jobs, err := jobsByImage(ctx, c)
 	if err != nil {
 		return err
 	}
-	t := ui.NewTable(ui.Column{Title: "CONTAINER IMAGE", Shrink: 16}, ui.Column{Title: "TAGS", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "SIZE", Drop: 2},
-		ui.Column{Title: "PLATFORMS", Drop: 3}, ui.Column{Title: "PUSHED", Drop: 1}, ui.Column{Title: "JOBS", Shrink: 12}, ui.Column{Title: "FILES", Drop: 1})
-	for _, i := range list {
-		name, _, _ := strings.Cut(storeName(i, ""), "@")
-		t.Add(name, cmp.Or(strings.Join(i.GetTags(), ","), "-"), shortDigest(i.GetDigest()), bytesize.Format(i.GetSize()), strings.Join(i.GetPlatforms(), ","),
-			ui.Ago(i.GetPushTime(), time.Now()), strings.Join(slices.Sorted(maps.Keys(jobs[storeName(i, "")])), ","), missingCell(i.GetMissing()))
-	}
-	if err := a.Table(t); err != nil || used == 0 {
-		return err
+	cli.Table[*berthv1.ContainerImage]{
+		Columns: []ui.Column{{Title: "CONTAINER IMAGE", Shrink: 16}, {Title: "TAGS", Shrink: 12}, {Title: "DIGEST"}, {Title: "SIZE", Drop: 2},
+			{Title: "PLATFORMS", Drop: 3}, {Title: "PUSHED", Drop: 1}, {Title: "JOBS", Shrink: 12}, {Title: "FILES", Drop: 1}},
+		Row: func(i *berthv1.ContainerImage) []any {
+			name, _, _ := strings.Cut(storeName(i, ""), "@")
+			return []any{name, cmp.Or(strings.Join(i.GetTags(), ","), "-"), shortDigest(i.GetDigest()), bytesize.Format(i.GetSize()), strings.Join(i.GetPlatforms(), ","),
+				ui.Ago(i.GetPushTime()), strings.Join(slices.Sorted(maps.Keys(jobs[storeName(i, "")])), ","), missingCell(i.GetMissing())}
+		},
+	}.Print(a, list)
+	if used == 0 {
+		return nil
 	}
 	a.Printf("Container images use %s in namespace %s.\n", bytesize.Format(used), c.Namespace())
 	return nil
@@ -118,19 +123,18 @@ func inspectContainerImage(ctx context.Context, a *cli.App, c *client.Client, te
 	if err != nil {
 		return err
 	}
-	return a.Show(i, func() error {
-		a.Printf("%s\n%s\npushed %s\n", a.Paint(ui.Bold, storeName(i, "")), describeContainerImage(i), ui.Ago(i.GetPushTime(), time.Now()))
+	return a.Show(i, func() {
+		a.Printf("%s\n%s\npushed %s\n", a.Paint(ui.Bold, storeName(i, "")), describeContainerImage(i), ui.Ago(i.GetPushTime()))
 		printIfMissing(a, i.GetMissing())
 		if len(i.GetTags()) > 0 {
 			a.Printf("tags %s\n", strings.Join(i.GetTags(), ", "))
 		}
 		if i.GetUntagTime() != nil {
-			a.Printf("lost its last tag %s\n", ui.Ago(i.GetUntagTime(), time.Now()))
+			a.Printf("lost its last tag %s\n", ui.Ago(i.GetUntagTime()))
 		}
 		for _, version := range i.GetNeededBy() {
 			a.Printf("needed by job %s\n", version)
 		}
-		return nil
 	})
 }
 

@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -84,10 +83,9 @@ func Owner(i *berthv1.Image) string {
 }
 
 func showStoredImage(a *cli.App, i *berthv1.Image) error {
-	return a.Show(i, func() error {
+	return a.Show(i, func() {
 		a.Printf("%s\n%s\n", i.Ref(), strings.Join(describeImage(i), ", "))
 		NoteImageOwner(a, i)
-		return nil
 	})
 }
 
@@ -150,6 +148,19 @@ func describeImage(i *berthv1.Image) []string {
 	return parts
 }
 
+var imageTable = cli.Table[*berthv1.Image]{
+	Columns: []ui.Column{{Title: "IMAGE", Shrink: 12}, {Title: "DIGEST"}, {Title: "FORMAT", Drop: 3}, {Title: "DISK", Drop: 2},
+		{Title: "ARCH"}, {Title: "OS", Drop: 4}, {Title: "IMPORTED", Drop: 1}, {Title: "OWNER", Drop: 1}, {Title: "FILE", Drop: 1}},
+	Row: func(i *berthv1.Image) []any {
+		name := i.GetName()
+		if !i.GetNewest() {
+			name += " (older)"
+		}
+		return []any{name, shortDigest(i.GetDigest()), i.GetFormat(), bytesize.Format(i.GetVirtualSize()), i.GetArch(), i.GetOs(),
+			ui.Ago(i.GetImportTime()), cmp.Or(i.GetNamespace(), "(shared)"), missingCell(i.GetMissing())}
+	},
+}
+
 func imageList(a *cli.App) *cobra.Command {
 	var prefix string
 	var containers, all bool
@@ -161,18 +172,10 @@ func imageList(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, list, func() error {
-			t := ui.NewTable(ui.Column{Title: "IMAGE", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "FORMAT", Drop: 3}, ui.Column{Title: "DISK", Drop: 2},
-				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1}, ui.Column{Title: "OWNER", Drop: 1}, ui.Column{Title: "FILE", Drop: 1})
-			for _, i := range list {
-				name := i.GetName()
-				if !i.GetNewest() {
-					name += " (older)"
-				}
-				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), bytesize.Format(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()), cmp.Or(i.GetNamespace(), "(shared)"), missingCell(i.GetMissing()))
-			}
-			return appendContainerImages(ctx, a, c, t, len(list) > 0, prefix)
-		})
+		if a.Structured() {
+			return cli.ShowList(a, list, nil)
+		}
+		return printImages(ctx, a, c, list, prefix)
 	})
 	cmd.Flags().BoolVar(&containers, "containers", false, "list only container images")
 	cmd.Flags().BoolVar(&all, "manifests", false, "like -containers, and include signatures, attestations and the manifests of each platform")
@@ -211,9 +214,9 @@ func imageInspect(a *cli.App) *cobra.Command {
 			if err != nil {
 				return suggestContainer(ctx, c, args[0], err)
 			}
-			return a.Show(i, func() error {
+			return a.Show(i, func() {
 				a.Printf("%s@%s\n", a.Paint(ui.Bold, i.GetName()), i.GetDigest())
-				a.Printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
+				a.Printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime()))
 				if i.GetNamespace() != "" {
 					a.Printf("%s\n", Owner(i))
 				}
@@ -224,7 +227,6 @@ func imageInspect(a *cli.App) *cobra.Command {
 				for _, job := range i.GetJobs() {
 					a.Printf("job %s\n", job)
 				}
-				return nil
 			})
 		})
 	cmd.Flags().BoolVar(&private, "private", false, "show the namespace's VM image; the default with the image-write capability is the shared one")

@@ -80,12 +80,11 @@ func importContainerImage(a *cli.App, cmd *cobra.Command, c *client.Client, i co
 	if err != nil {
 		return err
 	}
-	return a.Show(image, func() error {
+	return a.Show(image, func() {
 		a.Printf("%s\n%s\n", storeName(image, to.Tag), describeContainerImage(image))
 		if push.Attached > 0 {
 			a.Printf("signatures and attestations: %d\n", push.Attached)
 		}
-		return nil
 	})
 }
 

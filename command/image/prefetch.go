@@ -98,14 +98,13 @@ func (p *prefetchState) apply(update *berthv1.PrefetchProgress) ui.Stage {
 
 func showPrefetch(a *cli.App, p *prefetchState) error {
 	nodes := slices.SortedFunc(maps.Values(p.nodes), func(x, y *berthv1.PrefetchProgress) int { return cmp.Compare(x.GetNodeName(), y.GetNodeName()) })
-	err := cli.ShowList(a, nodes, func() error {
+	err := cli.ShowList(a, nodes, func() {
 		for _, node := range nodes {
 			if node.GetProblem() != nil {
 				a.Printf("%s: %s\n", node.GetNodeName(), ui.OneLine(problem.FromProto(node.GetProblem()).Reason))
 			}
 		}
 		a.Printf("Prefetched on %d of %d nodes.\n", p.done, len(nodes))
-		return nil
 	})
 	if i := slices.IndexFunc(nodes, func(n *berthv1.PrefetchProgress) bool { return n.GetProblem() != nil }); i >= 0 && err == nil {
 		first := problem.FromProto(nodes[i].GetProblem())

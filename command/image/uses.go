@@ -44,24 +44,16 @@ func withImageUses(a *cli.App, cmd *cobra.Command, prefix *string) {
 		default:
 			a.Printf("\n")
 		}
-		return cli.ShowList(a, uses, func() error {
-			if len(uses) == 0 {
-				a.Note("No active job uses an image.")
-				return nil
-			}
-			t := usesTable(a, ui.Column{Title: "PINNED", Drop: 2}, ui.Column{Title: "INSTANCES", Right: true, Drop: 3})
-			for _, u := range uses {
-				t.Add(useRow(a, u, map[bool]string{true: "yes", false: "no"}[u.GetPinned()], u.GetInstances())...)
-			}
-			return a.Table(t)
-		})
+		return cli.Table[*berthv1.ImageUse]{
+			EmptyNote: "No active job uses an image.",
+			Columns:   useColumns(ui.Column{Title: "PINNED", Drop: 2}, ui.Column{Title: "INSTANCES", Right: true, Drop: 3}),
+			Row:       func(u *berthv1.ImageUse) []any { return useRow(a, u, ui.YesNo(u.GetPinned()), u.GetInstances()) },
+		}.Show(a, uses)
 	}
 }
 
-func usesTable(a *cli.App, more ...ui.Column) *ui.Table {
-	return ui.NewTable(append([]ui.Column{
-		cli.NamespaceColumn, {Title: "JOB", Shrink: 10}, {Title: "TASK", Shrink: 10}, {Title: "IMAGE", Shrink: 16}, {Title: "DIGEST"},
-	}, more...)...)
+func useColumns(more ...ui.Column) []ui.Column {
+	return append([]ui.Column{cli.NamespaceColumn, {Title: "JOB", Shrink: 10}, {Title: "TASK", Shrink: 10}, {Title: "IMAGE", Shrink: 16}, {Title: "DIGEST"}}, more...)
 }
 
 func useRow(a *cli.App, u *berthv1.ImageUse, more ...any) []any {
@@ -82,14 +74,14 @@ func imageSearch(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, uses, func() error { return printPackages(a, uses, strings.TrimSpace(args[0]+" "+version)) })
+			return cli.ShowList(a, uses, func() { printPackages(a, uses, strings.TrimSpace(args[0]+" "+version)) })
 		})
 	cmd.Flags().StringVar(&version, "version", "", "only this `version`, or versions that satisfy comparisons such as \">= 2.0, < 2.17.1\"")
 	return a.WithOutput(cmd)
 }
 
-func printPackages(a *cli.App, uses []*berthv1.ImageUse, query string) error {
-	matches, found := usesTable(a, ui.Column{Title: "PACKAGE", Shrink: 12}, ui.Column{Title: "VERSION"}), false
+func printPackages(a *cli.App, uses []*berthv1.ImageUse, query string) {
+	matches, found := ui.NewTable(useColumns(ui.Column{Title: "PACKAGE", Shrink: 12}, ui.Column{Title: "VERSION"})...), false
 	for _, u := range uses {
 		for _, p := range u.GetPackages() {
 			matches.Add(useRow(a, u, ui.OneLine(p.GetName()), cmp.Or(ui.OneLine(p.GetVersion()), "unknown"))...)
@@ -98,8 +90,8 @@ func printPackages(a *cli.App, uses []*berthv1.ImageUse, query string) error {
 	}
 	if !found {
 		a.Printf("No SBOM lists %s.\n", query)
-	} else if err := a.Table(matches); err != nil {
-		return err
+	} else {
+		a.Table(matches)
 	}
 	header := "\nNot searched:\n"
 	for _, u := range uses {
@@ -108,7 +100,6 @@ func printPackages(a *cli.App, uses []*berthv1.ImageUse, query string) error {
 			header = ""
 		}
 	}
-	return nil
 }
 
 // taskOf names the task of a use.
@@ -124,7 +115,7 @@ func imageCheck(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = cli.ShowList(a, uses, func() error {
+			err = cli.ShowList(a, uses, func() {
 				if len(uses) == 0 {
 					a.Printf("No active job violates an image policy.\n")
 				}
@@ -134,7 +125,6 @@ func imageCheck(a *cli.App) *cobra.Command {
 						a.Printf("  %s (%s): %s\n", v.GetPolicy(), v.GetMode(), ui.OneLine(v.GetReason()))
 					}
 				}
-				return nil
 			})
 			if err == nil && len(uses) > 0 {
 				return &cli.ExitStatus{Code: cli.ExitError}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -59,39 +60,42 @@ func (a *app) machineSensors() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func() error { return a.printSensors(r, q.GetEvents()) })
+		return a.Show(r, func() { a.printSensors(r, q.GetEvents()) })
 	})
 	cmd.Example = "  berth machine sensors -events m14"
 	cmd.Flags().BoolVar(&q.Events, "events", false, "also show the BMC's event log")
 	return a.WithOutput(cmd)
 }
 
-func (a *app) printSensors(r *berthv1.GetMachineSensorsResponse, events bool) error {
+func (a *app) printSensors(r *berthv1.GetMachineSensorsResponse, events bool) {
 	for _, warning := range r.GetWarnings() {
 		a.Note("Warning: %s", ui.OneLine(warning))
 	}
 	styles := map[string]ui.Style{"ok": ui.Good, "warning": ui.Warn, "critical": ui.Bad}
-	t := ui.NewTable(ui.Column{Title: "SENSOR", Shrink: 12}, ui.Column{Title: "VALUE", Right: true}, ui.Column{Title: "UNIT"}, ui.Column{Title: "STATUS"})
-	for _, s := range r.GetSensors() {
-		value := ""
-		if s.Value != nil {
-			value = strconv.FormatFloat(s.GetValue(), 'g', 6, 64)
-		}
-		t.Add(s.GetName(), value, s.GetUnit(), ui.Cell{Text: s.GetStatus(), Style: styles[s.GetStatus()]})
-	}
-	if err := a.Table(t); err != nil || !events {
-		return err
-	}
-	t = ui.NewTable(ui.Column{Title: "EVENT"}, ui.Column{Title: "TIME"}, ui.Column{Title: "SEVERITY"}, ui.Column{Title: "MESSAGE", Shrink: 20})
-	for _, e := range r.GetEvents() {
-		at := ""
-		if e.GetTime() != nil {
-			at = e.GetTime().AsTime().Format(time.RFC3339)
-		}
-		t.Add(e.GetId(), at, ui.Cell{Text: e.GetSeverity(), Style: styles[e.GetSeverity()]}, e.GetMessage())
+	cli.Table[*berthv1.MachineSensor]{
+		Columns: []ui.Column{{Title: "SENSOR", Shrink: 12}, {Title: "VALUE", Right: true}, {Title: "UNIT"}, {Title: "STATUS"}},
+		Row: func(s *berthv1.MachineSensor) []any {
+			value := ""
+			if s.Value != nil {
+				value = strconv.FormatFloat(s.GetValue(), 'g', 6, 64)
+			}
+			return []any{s.GetName(), value, s.GetUnit(), ui.Cell{Text: s.GetStatus(), Style: styles[s.GetStatus()]}}
+		},
+	}.Print(a.App, r.GetSensors())
+	if !events {
+		return
 	}
 	a.Printf("\n")
-	return a.Table(t)
+	cli.Table[*berthv1.MachineEvent]{
+		Columns: []ui.Column{{Title: "EVENT"}, {Title: "TIME"}, {Title: "SEVERITY"}, {Title: "MESSAGE", Shrink: 20}},
+		Row: func(e *berthv1.MachineEvent) []any {
+			at := ""
+			if e.GetTime() != nil {
+				at = e.GetTime().AsTime().Format(time.RFC3339)
+			}
+			return []any{e.GetId(), at, ui.Cell{Text: e.GetSeverity(), Style: styles[e.GetSeverity()]}, e.GetMessage()}
+		},
+	}.Print(a.App, r.GetEvents())
 }
 
 func (a *app) machineFencing() *cobra.Command {
@@ -109,10 +113,9 @@ func (a *app) machineFencing() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(p, func() error {
+			return a.Show(p, func() {
 				a.Printf("Enabled   %t\nDelay     %s\nBudget    %s per %s\nMax lost  %d%% of hosts\n",
 					p.GetEnabled(), p.GetDelay().AsDuration(), ui.Count(p.GetBudget(), "host"), p.GetWindow().AsDuration(), p.GetMaxLostPercent())
-				return nil
 			})
 		})
 	cmd.ValidArgsFunction = cobra.NoFileCompletions

@@ -51,7 +51,7 @@ func CheckCommand(core *cli.App, check BMCChecker) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(report, func() error { a.printBMCReport(report); return nil }); err != nil {
+			if err := a.Show(report, func() { a.printBMCReport(report) }); err != nil {
 				return err
 			}
 			if file != "" || !a.Structured() {

@@ -2,7 +2,6 @@ package metal
 
 import (
 	"context"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +27,7 @@ func (a *app) conductorList() *cobra.Command {
 		Row: func(c *berthv1.ConductorApproval) []any {
 			status, when := ui.Cell{Text: "waiting", Style: ui.Warn}, ""
 			if c.GetApproveTime() != nil {
-				status, when = ui.Cell{Text: "approved", Style: ui.Good}, ui.Ago(c.GetApproveTime(), time.Now())
+				status, when = ui.Cell{Text: "approved", Style: ui.Good}, ui.Ago(c.GetApproveTime())
 			}
 			return []any{ui.ShortID(c.GetNodeId()), c.GetNodeName(), c.GetZone(), status, when, c.GetApprovedBy()}
 		},
@@ -49,11 +48,10 @@ func (a *app) conductorApprove() *cobra.Command {
 }
 
 func (a *app) conductorRevoke() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("revoke NODE", "Withdraw the approval of a conductor",
 		"Other conductors take over its machines when its lease has expired. The node keeps running its allocations.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := a.Confirm(yes, "Stop node %s from managing machines?", args[0]); err != nil {
+			if err := a.Confirm("Stop node %s from managing machines?", args[0]); err != nil {
 				return err
 			}
 			approval, err := c.Cluster.RevokeConductor(ctx, &berthv1.RevokeConductorRequest{Node: args[0]})
@@ -63,6 +61,5 @@ func (a *app) conductorRevoke() *cobra.Command {
 			a.Printf("Revoked conductor %s. If it is no longer trusted, change the BMC passwords that it has received.\n", approval.GetNodeName())
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strconv"
@@ -168,8 +167,7 @@ func (a *app) noteDefaultFirmware(requests ...*berthv1.EnrollMachineRequest) {
 
 // bmcPassword reads -password-file. If file is empty and prompt is set, it asks on the terminal.
 func (a *app) bmcPassword(file string, prompt bool) (string, error) {
-	in := a.In
-	switch tty, isFile := in.(*os.File); {
+	switch tty, isFile := a.In.(*os.File); {
 	case file == "" && prompt && isFile && a.Term.In:
 		fmt.Fprint(a.Err, "BMC password: ")
 		password, err := term.ReadPassword(int(tty.Fd()))
@@ -177,20 +175,16 @@ func (a *app) bmcPassword(file string, prompt bool) (string, error) {
 		return string(password), err
 	case file == "":
 		return "", nil
-	case file != "-":
-		opened, err := os.Open(file)
-		if err != nil {
-			return "", problem.New(problem.Invalid, "-password-file", "cannot read %s: %w", file, ui.PathCause(err))
-		}
-		defer opened.Close()
-		in = opened
 	}
 	const limit = 1024
-	data, err := io.ReadAll(io.LimitReader(in, limit+1))
+	data, err := a.ReadInput(file, limit+1)
+	if err != nil {
+		return "", problem.New(problem.Invalid, "-password-file", "cannot read %s: %w", file, ui.PathCause(err))
+	}
 	if len(data) > limit {
 		return "", problem.New(problem.Invalid, "-password-file", "the password exceeds %d bytes", limit)
 	}
-	return strings.TrimRight(string(data), "\r\n"), err
+	return strings.TrimRight(string(data), "\r\n"), nil
 }
 
 func (a *app) machineEnroll() *cobra.Command {
@@ -212,7 +206,7 @@ func (a *app) machineEnroll() *cobra.Command {
 			if q.Password, err = a.bmcPassword(f.passwordFile, !f.update); err != nil {
 				return err
 			}
-			if err := a.Confirm(f.yes || !f.clean, "Erase all disks of machine %s?", q.GetName()); err != nil {
+			if err := a.ConfirmIf(f.clean, "Erase all disks of machine %s?", q.GetName()); err != nil {
 				return err
 			}
 			m, err := c.Machines.EnrollMachine(ctx, q)

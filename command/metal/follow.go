@@ -17,13 +17,13 @@ import (
 
 // machineFlags are the flags of commands that start operations.
 type machineFlags struct {
-	yes, detach bool
+	detach bool
 }
 
 func (f *machineFlags) register(a *app, cmd *cobra.Command, confirms bool) {
 	cmd.Flags().BoolVar(&f.detach, "detach", false, "return without waiting for the operation")
 	if confirms {
-		cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+		a.WithYes(cmd)
 	}
 	a.WithOutput(cmd)
 }
@@ -40,7 +40,7 @@ func (a *app) finishMachines(ctx context.Context, c *client.Client, f *machineFl
 			return err
 		}
 	}
-	if err := a.Show(m, func() error { a.printMachineResult(m); return nil }); err != nil || !awaited {
+	if err := a.Show(m, func() { a.printMachineResult(m) }); err != nil || !awaited {
 		return err
 	}
 	return quarantineExit(m)
@@ -63,7 +63,7 @@ func (a *app) finishMachineList(ctx context.Context, c *client.Client, f *machin
 	if len(machines) == 0 && !a.Structured() {
 		return nil
 	}
-	if err := cli.ShowList(a.App, machines, func() error { return a.printMachines(machines) }); err != nil {
+	if err := MachineTable.Show(a.App, machines); err != nil {
 		return err
 	}
 	return exit

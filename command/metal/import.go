@@ -32,7 +32,7 @@ func (a *app) machineImport() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Confirm(f.yes || !f.clean || len(requests) == 0, "Erase all disks of %s?", ui.Count(len(requests), "machine")); err != nil {
+			if err := a.ConfirmIf(f.clean && len(requests) > 0, "Erase all disks of %s?", ui.Count(len(requests), "machine")); err != nil {
 				return err
 			}
 			var enrolled []*berthv1.Machine

@@ -88,7 +88,7 @@ func (a *app) machineList() *cobra.Command {
 	var q berthv1.ListMachinesRequest
 	cmd := cli.List(a.App, "list", "List machines", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Machine, error) {
 		return List(ctx, c, &q)
-	}, a.printMachines)
+	}, MachineTable.Printer(a.App))
 	cmd.Example = "  berth machine list\n  berth machine list -filter 'phase == \"available\"'"
 	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "list only names that start with `prefix`")
 	cmd.Flags().StringVar(&q.Filter, "filter", "", "list only machines that match `expression`")
@@ -100,25 +100,22 @@ func List(ctx context.Context, c *client.Client, q *berthv1.ListMachinesRequest)
 	return client.All(ctx, c.Machines.ListMachines, q, (*berthv1.ListMachinesResponse).GetMachines)
 }
 
-func (a *app) printMachines(list []*berthv1.Machine) error {
-	if len(list) == 0 {
-		a.Note("No machines found. Add one with: berth machine enroll NAME -bmc ADDRESS -boot-mac MAC")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "MACHINE"}, ui.Column{Title: "STATE"}, ui.Column{Title: "POWER", Drop: 1}, ui.Column{Title: "CLASS", Drop: 2},
-		ui.Column{Title: "ZONE", Drop: 3}, ui.Column{Title: "OWNER", Shrink: 10}, ui.Column{Title: "ACTIVITY", Shrink: 12})
-	for _, m := range list {
+// MachineTable lists machines.
+var MachineTable = cli.Table[*berthv1.Machine]{
+	EmptyNote: "No machines found. Add one with: berth machine enroll NAME -bmc ADDRESS -boot-mac MAC",
+	Columns: []ui.Column{{Title: "MACHINE"}, {Title: "STATE"}, {Title: "POWER", Drop: 1}, {Title: "CLASS", Drop: 2},
+		{Title: "ZONE", Drop: 3}, {Title: "OWNER", Shrink: 10}, {Title: "ACTIVITY", Shrink: 12}},
+	Row: func(m *berthv1.Machine) []any {
 		owner := ""
 		if m.GetOwner() != nil {
 			owner = m.GetOwner().Instance()
 		}
-		t.Add(m.GetName(), machineStateCell(m), m.GetPower().String(), m.GetClass(), m.GetSpec().GetZone(), owner, machineActivity(m))
-	}
-	return a.Table(t)
+		return []any{m.GetName(), machineStateCell(m), m.GetPower().String(), m.GetClass(), m.GetSpec().GetZone(), owner, machineActivity(m)}
+	},
 }
 
 func (a *app) machineDelete() *cobra.Command {
-	var force, yes bool
+	var force bool
 	cmd := a.machineLeaf("delete NAME", "Remove a machine from the cluster",
 		"Deletes the machine's record and its stored BMC password. The BMC is not contacted, so the power state and the disks are unchanged.",
 		func(ctx context.Context, c *client.Client, args []string) error {
@@ -126,7 +123,7 @@ func (a *app) machineDelete() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Confirm(yes || !force || m.GetAllocId() == "", "Delete machine %s, which runs %s?", m.GetName(), m.GetOwner().Instance()); err != nil {
+			if err := a.ConfirmIf(force && m.GetAllocId() != "", "Delete machine %s, which runs %s?", m.GetName(), m.GetOwner().Instance()); err != nil {
 				return err
 			}
 			if _, err := c.Machines.DeleteMachine(ctx, &berthv1.DeleteMachineRequest{Machine: m.GetId(), Force: force}); err != nil {
@@ -137,6 +134,5 @@ func (a *app) machineDelete() *cobra.Command {
 		})
 	cmd.Example = "  berth machine delete m14"
 	cmd.Flags().BoolVar(&force, "force", false, "delete the machine even if it has an allocation or an operation is writing to its disks")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

@@ -1,7 +1,6 @@
 package metal
 
 import (
-	"cmp"
 	"context"
 	"strings"
 
@@ -38,7 +37,7 @@ func (a *app) operateMachines(ctx context.Context, c *client.Client, f *machineF
 		q.DryRun = false
 		requests = append(requests, q)
 	}
-	if err := a.Confirm(f.yes || len(effects) == 0, "%s?", cli.Capitalize(ui.OneLine(strings.Join(effects, "; ")))); err != nil {
+	if err := a.ConfirmIf(len(effects) > 0, "%s?", cli.Capitalize(ui.OneLine(strings.Join(effects, "; ")))); err != nil {
 		return err
 	}
 	var started []*berthv1.Machine
@@ -121,7 +120,7 @@ func (a *app) machineAdopt() *cobra.Command {
 			if owner.GetJob()+owner.GetGroup() == "" {
 				return nil
 			}
-			owner.Namespace, q.Owner = cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default"), owner
+			owner.Namespace, q.Owner = a.SelectedNamespace(), owner
 			return nil
 		})
 	cmd.Example += "\n  berth machine adopt m14 m15 -job storage -group machine"

@@ -34,7 +34,7 @@ func (a *app) machineStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(m, func() error { return a.printMachine(m) }); err != nil || !wait {
+			if err := a.Show(m, func() { a.printMachine(m) }); err != nil || !wait {
 				return err
 			}
 			return quarantineExit(m)
@@ -44,10 +44,10 @@ func (a *app) machineStatus() *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-func (a *app) printMachine(m *berthv1.Machine) error {
+func (a *app) printMachine(m *berthv1.Machine) {
 	state := machineStateCell(m)
 	a.Printf("%s  %s  power %s  %s\n", a.Paint(ui.Bold, m.GetName()), a.Paint(state.Style, state.Text), m.GetPower(), ui.OneLine(m.GetClass()))
-	for _, row := range machineSummary(m, time.Now()) {
+	for _, row := range machineSummary(m) {
 		if value := strings.Join(strings.Fields(ui.OneLine(row[1])), " "); value != "" {
 			a.Printf("%-12s %s\n", row[0], value)
 		}
@@ -59,22 +59,20 @@ func (a *app) printMachine(m *berthv1.Machine) error {
 		a.printQuarantine(m)
 	}
 	if m.GetInventory() == nil {
-		return nil
+		return
 	}
 	a.Printf("\n")
-	if err := a.Table(machineDisks(m)); err != nil {
-		return err
-	}
+	a.printDisks(m)
 	a.Printf("\n")
-	return a.Table(machineNICs(m))
+	a.printNICs(m)
 }
 
 // machineSummary returns the labels and values that describe a machine. Values may be empty.
-func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
+func machineSummary(m *berthv1.Machine) [][2]string {
 	spec, bmc, inventory := m.GetSpec(), m.GetBmcInfo(), m.GetInventory()
 	fields := [][2]string{
 		{"ID", m.GetId()},
-		{"Phase", m.GetPhase().String() + ", entered " + ui.Ago(m.GetPhaseTime(), now)},
+		{"Phase", m.GetPhase().String() + ", entered " + ui.Ago(m.GetPhaseTime())},
 		{"Maintenance", m.GetMaintenance()},
 		{"BMC", strings.Join([]string{spec.GetBmc(), bmc.GetVendor(), bmc.GetModel(), bmc.GetFirmwareVersion()}, " ")},
 		{"Certificate", spec.GetTlsFingerprint()},
@@ -93,13 +91,13 @@ func machineSummary(m *berthv1.Machine, now time.Time) [][2]string {
 		fields = append(fields, [2]string{"Owner", owner.GetNamespace() + "/" + owner.Instance()}, [2]string{"Allocation", ui.ShortID(m.GetAllocId())})
 	}
 	if installed := m.GetInstallation(); installed.GetAdopted() {
-		fields = append(fields, [2]string{"Installed", "unknown system, adopted " + ui.Ago(installed.GetTime(), now)})
+		fields = append(fields, [2]string{"Installed", "unknown system, adopted " + ui.Ago(installed.GetTime())})
 	} else if installed != nil {
 		name, digest, _ := strings.Cut(installed.GetImage(), "@")
-		fields = append(fields, [2]string{"Installed", fmt.Sprintf("%s (%.19s), %s", name, digest, ui.Ago(installed.GetTime(), now))})
+		fields = append(fields, [2]string{"Installed", fmt.Sprintf("%s (%.19s), %s", name, digest, ui.Ago(installed.GetTime()))})
 	}
 	if m.GetFenceTime() != nil {
-		fields = append(fields, [2]string{"Fenced", ui.Ago(m.GetFenceTime(), now)})
+		fields = append(fields, [2]string{"Fenced", ui.Ago(m.GetFenceTime())})
 	}
 	if m.GetRestored() {
 		fields = append(fields, [2]string{"Restored", "from a snapshot; confirm the record with berth machine retry " + m.GetName()})
@@ -162,34 +160,36 @@ func (a *app) printOperation(m *berthv1.Machine, op *berthv1.MachineOperation) {
 	}
 }
 
-func machineDisks(m *berthv1.Machine) *ui.Table {
-	t := ui.NewTable(ui.Column{Title: "DISK"}, ui.Column{Title: "TYPE"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "SERIAL"},
-		ui.Column{Title: "WWN", Drop: 2}, ui.Column{Title: "MODEL", Drop: 1}, ui.Column{Title: "CONTENT"})
-	for _, d := range m.GetInventory().GetDisks() {
-		content := "data"
-		if d.Same(m.GetInstallation().GetRootDisk()) {
-			content = "root"
-		} else if d.GetBlank() {
-			content = "blank"
-		}
-		t.Add(d.GetName(), d.GetType(), bytesize.Format(d.GetSizeBytes()), d.GetSerial(), d.GetWwn(), d.GetModel(), content)
-	}
-	return t
+func (a *app) printDisks(m *berthv1.Machine) {
+	cli.Table[*berthv1.MachineDisk]{
+		Columns: []ui.Column{{Title: "DISK"}, {Title: "TYPE"}, {Title: "SIZE", Right: true}, {Title: "SERIAL"},
+			{Title: "WWN", Drop: 2}, {Title: "MODEL", Drop: 1}, {Title: "CONTENT"}},
+		Row: func(d *berthv1.MachineDisk) []any {
+			content := "data"
+			if d.Same(m.GetInstallation().GetRootDisk()) {
+				content = "root"
+			} else if d.GetBlank() {
+				content = "blank"
+			}
+			return []any{d.GetName(), d.GetType(), bytesize.Format(d.GetSizeBytes()), d.GetSerial(), d.GetWwn(), d.GetModel(), content}
+		},
+	}.Print(a.App, m.GetInventory().GetDisks())
 }
 
-func machineNICs(m *berthv1.Machine) *ui.Table {
-	t := ui.NewTable(ui.Column{Title: "NIC"}, ui.Column{Title: "MAC"}, ui.Column{Title: "LINK"}, ui.Column{Title: "SWITCH", Shrink: 10}, ui.Column{Title: "PORT", Shrink: 8})
-	for _, nic := range m.GetInventory().GetNics() {
-		name, link := nic.GetName(), "down"
-		if nic.GetMac() == m.GetSpec().GetBootMac() {
-			name += " (boot)"
-		}
-		if nic.GetLink() && nic.GetSpeedMbit() > 0 {
-			link = fmt.Sprintf("%d Mbit/s", nic.GetSpeedMbit())
-		} else if nic.GetLink() {
-			link = "up"
-		}
-		t.Add(name, nic.GetMac(), link, cmp.Or(nic.GetNeighbor().GetSystemName(), nic.GetNeighbor().GetChassisId()), nic.GetNeighbor().GetPortId())
-	}
-	return t
+func (a *app) printNICs(m *berthv1.Machine) {
+	cli.Table[*berthv1.MachineNic]{
+		Columns: []ui.Column{{Title: "NIC"}, {Title: "MAC"}, {Title: "LINK"}, {Title: "SWITCH", Shrink: 10}, {Title: "PORT", Shrink: 8}},
+		Row: func(nic *berthv1.MachineNic) []any {
+			name, link := nic.GetName(), "down"
+			if nic.GetMac() == m.GetSpec().GetBootMac() {
+				name += " (boot)"
+			}
+			if nic.GetLink() && nic.GetSpeedMbit() > 0 {
+				link = fmt.Sprintf("%d Mbit/s", nic.GetSpeedMbit())
+			} else if nic.GetLink() {
+				link = "up"
+			}
+			return []any{name, nic.GetMac(), link, cmp.Or(nic.GetNeighbor().GetSystemName(), nic.GetNeighbor().GetChassisId()), nic.GetNeighbor().GetPortId()}
+		},
+	}.Print(a.App, m.GetInventory().GetNics())
 }

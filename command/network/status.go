@@ -22,21 +22,25 @@ func (a *app) listCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a.App, networks, func() error { return a.printNetworks(ctx, c, networks) })
+		if a.Structured() {
+			return cli.ShowList(a.App, networks, nil)
+		}
+		return PrintNetworks(ctx, a.App, c, c.Namespace(), networks)
 	})
 	return a.WithOutput(cmd)
 }
 
-func listAttachments(ctx context.Context, c *client.Client, network string) ([]*berthv1.Attachment, error) {
-	return client.All(ctx, c.Networks.ListAttachments, &berthv1.ListAttachmentsRequest{Namespace: c.Namespace(), Network: network}, (*berthv1.ListAttachmentsResponse).GetAttachments)
+func listAttachments(ctx context.Context, c *client.Client, namespace, network string) ([]*berthv1.Attachment, error) {
+	return client.All(ctx, c.Networks.ListAttachments, &berthv1.ListAttachmentsRequest{Namespace: namespace, Network: network}, (*berthv1.ListAttachmentsResponse).GetAttachments)
 }
 
-func (a *app) printNetworks(ctx context.Context, c *client.Client, networks []*berthv1.Resource) error {
+// PrintNetworks prints a table of networks in namespace, which may be "*".
+func PrintNetworks(ctx context.Context, a *cli.App, c *client.Client, namespace string, networks []*berthv1.Resource) error {
 	if len(networks) == 0 {
 		a.Printf("No networks. Declare one in a file, and run berth apply.\n")
 		return nil
 	}
-	attachments, err := listAttachments(ctx, c, "")
+	attachments, err := listAttachments(ctx, c, namespace, "")
 	if err != nil {
 		return err
 	}
@@ -44,14 +48,16 @@ func (a *app) printNetworks(ctx context.Context, c *client.Client, networks []*b
 	for _, attachment := range attachments {
 		counts[[2]string{attachment.GetNamespace(), attachment.GetGrant().GetNetwork()}]++
 	}
-	t := ui.NewTable(ui.Column{Title: "NETWORK"}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "SUBNETS"},
-		ui.Column{Title: "GATEWAY", Drop: 2}, ui.Column{Title: "ATTACHMENTS", Right: true}, ui.Column{Title: "STATUS"})
-	for _, r := range networks {
-		spec := networkkind.Network.Spec(r)
-		t.Add(r.GetName(), a.NamespaceCell(r.GetNamespace()), typeOf(spec), strings.Join(spec.GetSubnets(), " "), spec.GetGateway(),
-			counts[[2]string{r.GetNamespace(), r.GetName()}], ui.Status(statusOf(r)))
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.Resource]{
+		Columns: []ui.Column{{Title: "NETWORK"}, {Title: "NAMESPACE", Drop: 1}, {Title: "TYPE", Drop: 1}, {Title: "SUBNETS"},
+			{Title: "GATEWAY", Drop: 2}, {Title: "ATTACHMENTS", Right: true}, {Title: "STATUS"}, {Title: "REASON", Drop: 1, Shrink: 12}},
+		Row: func(r *berthv1.Resource) []any {
+			spec := networkkind.Network.Spec(r)
+			return []any{r.GetName(), a.NamespaceCell(r.GetNamespace()), typeOf(spec), strings.Join(spec.GetSubnets(), " "), spec.GetGateway(),
+				counts[[2]string{r.GetNamespace(), r.GetName()}], ui.Status(statusOf(r)), r.GetStatus().GetReason()}
+		},
+	}.Print(a, networks)
+	return nil
 }
 
 func typeOf(spec *berthv1.TenantNetwork) string {
@@ -86,15 +92,15 @@ func (a *app) statusCommand() *cobra.Command {
 					return err
 				}
 			}
-			attachments, err := listAttachments(ctx, c, r.GetName())
+			attachments, err := listAttachments(ctx, c, c.Namespace(), r.GetName())
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, attachments, func() error {
+			return cli.ShowList(a.App, attachments, func() {
 				if r != nil {
 					a.printNetwork(r)
 				}
-				return a.printAttachments(attachments)
+				a.printAttachments(attachments)
 			})
 		})
 	return a.WithOutput(cmd)
@@ -125,8 +131,8 @@ func (a *app) printNetwork(r *berthv1.Resource) {
 	a.Printf("\n")
 }
 
-func (a *app) printAttachments(attachments []*berthv1.Attachment) error {
-	return cli.Table[*berthv1.Attachment]{
+func (a *app) printAttachments(attachments []*berthv1.Attachment) {
+	cli.Table[*berthv1.Attachment]{
 		Empty: "No attachments.",
 		Columns: []ui.Column{{Title: "INSTANCE"}, {Title: "NAMESPACE", Drop: 1}, {Title: "NETWORK"}, {Title: "ADDRESSES"},
 			{Title: "MAC", Drop: 2}, {Title: "NODE"}, {Title: "ALLOC", Drop: 1}, {Title: "SECURITY GROUPS", Shrink: 15}},

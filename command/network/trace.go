@@ -30,7 +30,12 @@ func (a *app) traceCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(trace, func() error { return a.printTrace(trace) }); err != nil || trace.GetAllowed() {
+			if a.Structured() {
+				err = a.Show(trace, nil)
+			} else {
+				err = a.printTrace(trace)
+			}
+			if err != nil || trace.GetAllowed() {
 				return err
 			}
 			return &cli.ExitStatus{Code: exitDropped}

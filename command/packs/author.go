@@ -77,13 +77,13 @@ func (a *app) show() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(info, func() error {
+		return a.Show(info, func() {
 			a.Printf("%s %s  %s\n", a.Paint(ui.Bold, ui.OneLine(info.GetName())), ui.OneLine(info.GetManifest().GetVersion()), ui.OneLine(info.GetManifest().GetDescription()))
 			if readme {
 				a.printText(info.GetReadme())
-				return nil
+				return
 			}
-			return a.printInputs(info)
+			a.printInputs(info)
 		})
 	})
 	source.register(cmd)
@@ -92,7 +92,7 @@ func (a *app) show() *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-func (a *app) printInputs(info *berthv1.PackInfo) error {
+func (a *app) printInputs(info *berthv1.PackInfo) {
 	t := ui.NewTable(ui.Column{Title: "VARIABLE"}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "DEFAULT", Shrink: 10}, ui.Column{Title: "DESCRIPTION", Shrink: 30})
 	for _, v := range info.GetVariables() {
 		description, value := v.GetDescription(), ui.Truncate(ui.OneLine(v.GetDefault()), 40)
@@ -115,11 +115,9 @@ func (a *app) printInputs(info *berthv1.PackInfo) error {
 		t.Add(s.GetName(), "secret", value, s.GetDescription())
 	}
 	a.Printf("\n")
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	a.Table(t)
 	a.Printf("\n")
-	return a.printActions(info.GetManifest().GetActions())
+	a.printActions(info.GetManifest().GetActions())
 }
 
 func (a *app) lint() *cobra.Command {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -35,31 +34,34 @@ func (a *app) catalogue() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, packs, func() error {
+			return cli.ShowList(a.App, packs, func() {
 				if len(args) > 0 && len(packs) == 1 && len(packs[0].GetReleases()) > 0 {
-					return a.printReleases(packs[0].GetReleases())
+					a.printReleases(packs[0].GetReleases())
+					return
 				}
-				t := ui.NewTable(ui.Column{Title: "PACK"}, ui.Column{Title: "VERSION"}, ui.Column{Title: "SCOPE"}, ui.Column{Title: "CATEGORY", Drop: 1}, ui.Column{Title: "DESCRIPTION", Shrink: 20})
-				for _, p := range packs {
-					t.Add(p.GetName(), p.GetManifest().GetVersion(), p.GetScope(), p.GetManifest().GetCategory(), p.GetManifest().GetDescription())
-				}
-				return a.Table(t)
+				cli.Table[*berthv1.PackInfo]{
+					Columns: []ui.Column{{Title: "PACK"}, {Title: "VERSION"}, {Title: "SCOPE"}, {Title: "CATEGORY", Drop: 1}, {Title: "DESCRIPTION", Shrink: 20}},
+					Row: func(p *berthv1.PackInfo) []any {
+						return []any{p.GetName(), p.GetManifest().GetVersion(), p.GetScope(), p.GetManifest().GetCategory(), p.GetManifest().GetDescription()}
+					},
+				}.Print(a.App, packs)
 			})
 		})
 	cmd.Aliases = []string{"catalog"}
 	return a.WithOutput(cmd)
 }
 
-func (a *app) printReleases(releases []*berthv1.PackRelease) error {
-	t := ui.NewTable(ui.Column{Title: "VERSION"}, ui.Column{Title: "STATE"}, ui.Column{Title: "PUBLISHED", Drop: 2}, ui.Column{Title: "USER", Drop: 1}, ui.Column{Title: "REASON", Shrink: 12})
-	for _, r := range releases {
-		state := "published"
-		if r.GetWithdrawn() {
-			state = "withdrawn"
-		}
-		t.Add(r.GetVersion(), state, r.GetTime(), r.GetUser(), r.GetReason())
-	}
-	return a.Table(t)
+func (a *app) printReleases(releases []*berthv1.PackRelease) {
+	cli.Table[*berthv1.PackRelease]{
+		Columns: []ui.Column{{Title: "VERSION"}, {Title: "STATE"}, {Title: "PUBLISHED", Drop: 2}, {Title: "USER", Drop: 1}, {Title: "REASON", Shrink: 12}},
+		Row: func(r *berthv1.PackRelease) []any {
+			state := "published"
+			if r.GetWithdrawn() {
+				state = "withdrawn"
+			}
+			return []any{r.GetVersion(), state, r.GetTime(), r.GetUser(), r.GetReason()}
+		},
+	}.Print(a.App, releases)
 }
 
 // describe describes the pack in a source. Only a published pack needs the servers.
@@ -118,7 +120,6 @@ func (a *app) publish() *cobra.Command {
 }
 
 func (a *app) withdraw() *cobra.Command {
-	var yes bool
 	q := &berthv1.WithdrawPackRequest{}
 	cmd := a.Remote("withdraw PACK@VERSION", "Remove a published version from the catalogue",
 		"Its installations keep working, and report the withdrawal. The version cannot be installed or published again.",
@@ -129,7 +130,7 @@ func (a *app) withdraw() *cobra.Command {
 					WithRemedy("use PACK@VERSION; %s PACK lists the versions", packCommand("catalogue"))
 			}
 			q.Pack, q.Version, ref.Scope = ref.Name, ref.Version, scopeOf(q.GetCluster())
-			if err := a.Confirm(yes, "Withdraw %s permanently?", ref); err != nil {
+			if err := a.Confirm("Withdraw %s permanently?", ref); err != nil {
 				return err
 			}
 			r, err := c.Catalogue.WithdrawPack(ctx, q)
@@ -140,8 +141,7 @@ func (a *app) withdraw() *cobra.Command {
 		})
 	cmd.Flags().BoolVar(&q.Cluster, "cluster", false, "withdraw a version that was published to all projects")
 	cmd.Flags().StringVar(&q.Reason, "reason", "", "`text` that the version's installations show")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return a.WithOutput(cmd)
+	return a.WithYes(a.WithOutput(cmd))
 }
 
 func newerCell(u *berthv1.PackUpdates) string {
@@ -185,7 +185,7 @@ func (a *app) printUpdates(p *berthv1.PackSummary) {
 			a.Printf("        %s\n", ui.OneLine(update.GetName()+" "+update.GetInstalled()+" -> "+update.GetAvailable()))
 		}
 	case "current":
-		a.Printf("Debian  no security updates (checked %s)\n", ui.Ago(u.GetCheckTime(), time.Now()))
+		a.Printf("Debian  no security updates (checked %s)\n", ui.Ago(u.GetCheckTime()))
 	case "unknown":
 		a.Printf("Debian  security updates unknown: %s\n", u.GetSecurityReason())
 	}

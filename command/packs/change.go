@@ -144,7 +144,7 @@ func follow(stream grpc.ServerStreamingClient[berthv1.PackProgress], each func(*
 }
 
 func (c *change) print(p *berthv1.PackProgress) error {
-	return c.Show(p, func() error {
+	return c.Show(p, func() {
 		switch p.GetStep() {
 		case "warning":
 			c.Warn([]string{strings.TrimPrefix(p.GetObject()+": "+p.GetMessage(), ": ")})
@@ -160,7 +160,6 @@ func (c *change) print(p *berthv1.PackProgress) error {
 		default:
 			c.Printf("%-28s %s\n", ui.OneLine(p.GetObject()), ui.OneLine(p.GetMessage()))
 		}
-		return nil
 	})
 }
 
@@ -252,11 +251,10 @@ func (a *app) clone() *cobra.Command {
 }
 
 func (a *app) uninstall() *cobra.Command {
-	var yes bool
 	c, cmd := a.newChange("uninstall", "uninstall NAME", "Delete an installation, and keep its data",
 		"Keeps volumes, variables and secrets for the next installation with that name. -delete-data also works after an uninstall.",
 		func(ctx context.Context, c *change, _ []string) error {
-			if !c.q.GetData() || c.q.GetDryRun() || yes {
+			if !c.q.GetData() || c.q.GetDryRun() || c.Yes {
 				return nil
 			}
 			var objects []string
@@ -265,9 +263,8 @@ func (a *app) uninstall() *cobra.Command {
 			if err := c.call(ctx, preview, func(p *berthv1.PackProgress) error { objects = append(objects, p.GetObject()); return nil }); err != nil {
 				return err
 			}
-			return c.Confirm(false, "Delete %s and its data (%s)?", c.q.GetName(), strings.Join(objects, ", "))
+			return c.Confirm("Delete %s and its data (%s)?", c.q.GetName(), strings.Join(objects, ", "))
 		})
 	cmd.Flags().BoolVar(&c.q.Data, "delete-data", false, "delete the volumes, variables and secrets too")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

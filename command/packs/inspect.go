@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,20 +15,23 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// InstallationTable lists installations.
+var InstallationTable = cli.Table[*berthv1.PackSummary]{
+	Empty: "No packs are installed. List the available ones with: berth pack catalogue",
+	Columns: []ui.Column{{Title: "NAME"}, cli.NamespaceColumn, {Title: "PACK"}, {Title: "VERSION", Drop: 2}, {Title: "REVISION", Drop: 3},
+		{Title: "STATE"}, {Title: "HEALTH"}, {Title: "UPDATED", Drop: 1}, {Title: "NEWER"}, {Title: "SECURITY"}},
+	Row: func(p *berthv1.PackSummary) []any {
+		return []any{p.GetName(), p.GetNamespace(), p.GetPack(), p.GetVersion(), strconv.Itoa(int(p.GetRevision())),
+			ui.Status(p.GetState()), ui.Status(p.GetHealth()), ui.Ago(p.GetUpdateTime()), newerCell(p.GetUpdates()), securityCell(p.GetUpdates())}
+	},
+}
+
 func (a *app) list() *cobra.Command {
 	q := &berthv1.ListPacksRequest{}
 	cmd := cli.List(a.App, "list", "List installations", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.PackSummary, error) {
 		r, err := c.Packs.ListPacks(ctx, q)
 		return r.GetPacks(), err
-	}, cli.Table[*berthv1.PackSummary]{
-		Empty: "No packs are installed. List the available ones with: berth pack catalogue",
-		Columns: []ui.Column{{Title: "NAME"}, cli.NamespaceColumn, {Title: "PACK"}, {Title: "VERSION", Drop: 2}, {Title: "REVISION", Drop: 3},
-			{Title: "STATE"}, {Title: "HEALTH"}, {Title: "UPDATED", Drop: 1}, {Title: "NEWER"}, {Title: "SECURITY"}},
-		Row: func(p *berthv1.PackSummary) []any {
-			return []any{p.GetName(), p.GetNamespace(), p.GetPack(), p.GetVersion(), strconv.Itoa(int(p.GetRevision())),
-				ui.Status(p.GetState()), ui.Status(p.GetHealth()), ui.Ago(p.GetUpdateTime(), time.Now()), newerCell(p.GetUpdates()), securityCell(p.GetUpdates())}
-		},
-	}.Printer(a.App))
+	}, InstallationTable.Printer(a.App))
 	cmd.Flags().BoolVar(&q.All, "all", false, "include uninstalled packs whose data is kept")
 	return cmd
 }
@@ -44,7 +46,7 @@ func (a *app) status() *cobra.Command {
 	}, a.printStatus)
 }
 
-func (a *app) printStatus(s *berthv1.PackStatus) error {
+func (a *app) printStatus(s *berthv1.PackStatus) {
 	p := s.GetSummary()
 	a.Printf("%s  %s  %s\n", a.Paint(ui.Bold, p.GetName()), a.Status(p.GetState()), a.Status(p.GetHealth()))
 	a.Printf("Pack    %s %s, revision %d\n", p.GetPack(), ui.OneLine(p.GetVersion()), p.GetRevision())
@@ -56,13 +58,12 @@ func (a *app) printStatus(s *berthv1.PackStatus) error {
 		a.Printf("Value   %s=%s\n", name, ui.Truncate(ui.OneLine(s.GetValues()[name]), 100))
 	}
 	a.Printf("\n")
-	t := ui.NewTable(ui.Column{Title: "OBJECT", Shrink: 16}, ui.Column{Title: "STATUS"}, ui.Column{Title: "DETAIL", Shrink: 20})
-	for _, o := range s.GetObjects() {
-		t.Add(o.GetKind()+"/"+o.GetName(), ui.Status(o.GetStatus()), o.GetDetail())
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	cli.Table[*berthv1.PackObject]{
+		Columns: []ui.Column{{Title: "OBJECT", Shrink: 16}, {Title: "STATUS"}, {Title: "DETAIL", Shrink: 20}},
+		Row: func(o *berthv1.PackObject) []any {
+			return []any{o.GetKind() + "/" + o.GetName(), ui.Status(o.GetStatus()), o.GetDetail()}
+		},
+	}.Print(a.App, s.GetObjects())
 	switch p.GetState() {
 	case "failed", "interrupted":
 		retry := p.GetOperation()
@@ -73,7 +74,6 @@ func (a *app) printStatus(s *berthv1.PackStatus) error {
 	case "deployed":
 		a.printText(s.GetInfo().GetManifest().GetNotes())
 	}
-	return nil
 }
 
 func (a *app) history() *cobra.Command {
@@ -90,7 +90,6 @@ func (a *app) history() *cobra.Command {
 }
 
 func (a *app) run() *cobra.Command {
-	var yes bool
 	var member uint32
 	var cmd *cobra.Command
 	cmd = a.Remote("run NAME [ACTION] [PARAMETER=VALUE...]", "Run an action of an installation, such as a backup",
@@ -102,7 +101,8 @@ func (a *app) run() *cobra.Command {
 			}
 			actions := s.GetInfo().GetManifest().GetActions()
 			if len(args) == 1 {
-				return a.printActions(actions)
+				a.printActions(actions)
+				return nil
 			}
 			q := &berthv1.RunPackActionRequest{Name: args[0], Action: args[1]}
 			if q.Parameters, err = pairs("", args[2:]); err != nil {
@@ -112,7 +112,7 @@ func (a *app) run() *cobra.Command {
 				q.Member = &member
 			}
 			if i := slices.IndexFunc(actions, func(x *berthv1.PackAction) bool { return x.GetName() == args[1] }); i >= 0 && actions[i].GetConfirm() != "" {
-				if err := a.Confirm(yes, "%s Continue?", ui.OneLine(actions[i].GetConfirm())); err != nil {
+				if err := a.Confirm("%s Continue?", ui.OneLine(actions[i].GetConfirm())); err != nil {
 					return err
 				}
 				q.Confirmed = true
@@ -124,8 +124,7 @@ func (a *app) run() *cobra.Command {
 			return follow(stream, a.printOutput)
 		})
 	cmd.Flags().Uint32Var(&member, "member", 0, "run the command in the member with this `index`, whatever its role")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }
 
 func (a *app) printOutput(p *berthv1.PackProgress) error {
@@ -138,8 +137,8 @@ func (a *app) printOutput(p *berthv1.PackProgress) error {
 	return err
 }
 
-func (a *app) printActions(actions []*berthv1.PackAction) error {
-	return cli.Table[*berthv1.PackAction]{
+func (a *app) printActions(actions []*berthv1.PackAction) {
+	cli.Table[*berthv1.PackAction]{
 		Empty:   "The pack has no actions.",
 		Columns: []ui.Column{{Title: "ACTION"}, {Title: "PARAMETERS", Shrink: 16}, {Title: "DESCRIPTION", Shrink: 20}},
 		Row: func(action *berthv1.PackAction) []any {

@@ -20,7 +20,7 @@ func namespaceDelete(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func() error {
+			return a.Show(r, func() {
 				a.Printf("Deleted namespace %s.\n", args[0])
 				if len(r.GetRemnants()) > 0 {
 					a.Printf("\nThese remain:\n")
@@ -28,7 +28,6 @@ func namespaceDelete(a *cli.App) *cobra.Command {
 				for _, remnant := range r.GetRemnants() {
 					a.Printf("  %s\n", describeRemnant(remnant))
 				}
-				return nil
 			})
 		})
 	cmd.ValidArgsFunction = a.CompleteNamespaces

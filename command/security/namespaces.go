@@ -19,19 +19,22 @@ func NamespaceCommands(a *cli.App) *cobra.Command {
 		namespaceList(a), namespaceStatus(a), namespaceApply(a), namespaceDelete(a), namespaceAllowGroup(a))
 }
 
-func allNamespaces(ctx context.Context, a *cli.App, c *client.Client) ([]*berthv1.Namespace, error) {
+func allNamespaces(ctx context.Context, c *client.Client) ([]*berthv1.Namespace, error) {
 	return client.All(ctx, c.Namespaces.ListNamespaces, &berthv1.ListNamespacesRequest{}, (*berthv1.ListNamespacesResponse).GetNamespaces)
+}
+
+// NamespaceTable lists namespaces.
+var NamespaceTable = cli.Table[*berthv1.Namespace]{
+	Columns: []ui.Column{{Title: "NAMESPACE"}, {Title: "DESCRIPTION", Shrink: 11}},
+	Row: func(n *berthv1.Namespace) []any {
+		return []any{n.GetName(), n.GetDescription()}
+	},
 }
 
 func namespaceList(a *cli.App) *cobra.Command {
 	return cli.List(a, "list", "List namespaces", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Namespace, error) {
-		return allNamespaces(ctx, a, c)
-	}, cli.Table[*berthv1.Namespace]{
-		Columns: []ui.Column{{Title: "NAMESPACE"}, {Title: "DESCRIPTION", Shrink: 11}},
-		Row: func(n *berthv1.Namespace) []any {
-			return []any{n.GetName(), n.GetDescription()}
-		},
-	}.Printer(a))
+		return allNamespaces(ctx, c)
+	}, NamespaceTable.Printer(a))
 }
 
 func namespaceStatus(a *cli.App) *cobra.Command {
@@ -40,36 +43,38 @@ func namespaceStatus(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(n, func() error {
-			a.Printf("%s", a.Paint(ui.Bold, n.GetName()))
-			if n.GetDescription() != "" {
-				a.Printf("  %s", ui.OneLine(n.GetDescription()))
-			}
-			a.Printf("\n")
-			for _, k := range cli.SortedKeys(n.GetMeta()) {
-				a.Printf("meta %s = %s\n", k, ui.OneLine(n.GetMeta()[k]))
-			}
-			if d := n.GetAllowedDrivers(); len(d) > 0 {
-				a.Printf("drivers %s\n", strings.Join(d, " "))
-			}
-			if n.GetWeight() > 1 {
-				a.Printf("weight %d\n", n.GetWeight())
-			}
-			if n.GetQuota() == nil && n.GetDefaultQuota() != nil {
-				a.Printf("has the default quota, from the limit max_share_percent\n")
-			} else if percent := n.GetDefaultQuota().GetSharePercent(); percent > 0 {
-				a.Printf("has %d%% of each resource that its quota omits, from the limit max_share_percent\n", percent)
-			}
-			if n.GetBorrow() {
-				a.Printf("may borrow idle quota\n")
-			}
-			usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: n.GetName()})
-			if err != nil {
-				return err
-			}
-			a.Printf("\n")
-			return printQuota(a, usage)
-		})
+		if a.Structured() {
+			return a.Show(n, nil)
+		}
+		a.Printf("%s", a.Paint(ui.Bold, n.GetName()))
+		if n.GetDescription() != "" {
+			a.Printf("  %s", ui.OneLine(n.GetDescription()))
+		}
+		a.Printf("\n")
+		for _, k := range cli.SortedKeys(n.GetMeta()) {
+			a.Printf("meta %s = %s\n", k, ui.OneLine(n.GetMeta()[k]))
+		}
+		if d := n.GetAllowedDrivers(); len(d) > 0 {
+			a.Printf("drivers %s\n", strings.Join(d, " "))
+		}
+		if n.GetWeight() > 1 {
+			a.Printf("weight %d\n", n.GetWeight())
+		}
+		if n.GetQuota() == nil && n.GetDefaultQuota() != nil {
+			a.Printf("has the default quota, from the limit max_share_percent\n")
+		} else if percent := n.GetDefaultQuota().GetSharePercent(); percent > 0 {
+			a.Printf("has %d%% of each resource that its quota omits, from the limit max_share_percent\n", percent)
+		}
+		if n.GetBorrow() {
+			a.Printf("may borrow idle quota\n")
+		}
+		usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: n.GetName()})
+		if err != nil {
+			return err
+		}
+		a.Printf("\n")
+		printQuota(a, usage)
+		return nil
 	})
 	cmd.ValidArgsFunction = a.CompleteNamespaces
 	return a.WithOutput(cmd)

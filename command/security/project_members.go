@@ -2,6 +2,7 @@ package security
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"time"
 
@@ -38,7 +39,7 @@ func serviceAccountCommands(a *cli.App) *cobra.Command {
 }
 
 // members returns the current project's members of a kind, or of all kinds.
-func members(ctx context.Context, a *cli.App, c *client.Client, kind string) (members []*berthv1.ProjectMember, _ error) {
+func members(ctx context.Context, c *client.Client, kind string) (members []*berthv1.ProjectMember, _ error) {
 	r, err := c.Projects.ListProjectMembers(ctx, &berthv1.ListProjectMembersRequest{})
 	for _, m := range r.GetMembers() {
 		if kind == "" || m.GetKind() == kind {
@@ -52,21 +53,19 @@ func kindText(kind string) string { return strings.ReplaceAll(kind, "_", " ") }
 
 func memberList(a *cli.App, short, kind string) *cobra.Command {
 	return cli.List(a, "list", short, "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.ProjectMember, error) {
-		return members(ctx, a, c, kind)
-	}, func(members []*berthv1.ProjectMember) error {
-		if len(members) == 0 {
-			a.Note("Project %s has none.", currentProject(a))
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ADDED BY", Drop: 1})
-		for _, m := range members {
-			status := m.GetStatus()
-			if status == "active" && m.GetExpireTime() != nil {
-				status = "expires " + m.GetExpireTime().AsTime().Local().Format(time.DateOnly)
-			}
-			t.Add(ui.OneLine(m.GetName()), kindText(m.GetKind()), m.GetRole(), status, ui.OneLine(m.GetAddedBy()))
-		}
-		return a.Table(t)
+		return members(ctx, c, kind)
+	}, func(members []*berthv1.ProjectMember) {
+		cli.Table[*berthv1.ProjectMember]{
+			EmptyNote: fmt.Sprintf("Project %s has none.", a.SelectedNamespace()),
+			Columns:   []ui.Column{{Title: "NAME", Shrink: 12}, {Title: "KIND"}, {Title: "ROLE"}, {Title: "STATUS"}, {Title: "ADDED BY", Drop: 1}},
+			Row: func(m *berthv1.ProjectMember) []any {
+				status := m.GetStatus()
+				if status == "active" && m.GetExpireTime() != nil {
+					status = "expires " + m.GetExpireTime().AsTime().Local().Format(time.DateOnly)
+				}
+				return []any{m.GetName(), kindText(m.GetKind()), m.GetRole(), status, m.GetAddedBy()}
+			},
+		}.Print(a, members)
 	})
 }
 
@@ -78,7 +77,7 @@ func memberAdd(a *cli.App) *cobra.Command {
 			q.User, q.Group = "", args[0]
 		}
 		return c.Projects.SetProjectMember(ctx, q)
-	}, func(r *berthv1.SetProjectMemberResponse) error { printMember(a, currentProject(a), r); return nil })
+	}, func(r *berthv1.SetProjectMemberResponse) { printMember(a, a.SelectedNamespace(), r) })
 	cmd.Example = "  berth project member add bob -invite\n  berth project member add auditors -group -role viewer"
 	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: owner, developer or viewer (default: the member's, or developer)")
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, confirmMemberHelp)
@@ -114,7 +113,7 @@ func memberRemove(a *cli.App) *cobra.Command {
 }
 
 func removeMember(ctx context.Context, a *cli.App, c *client.Client, kind, name string) error {
-	members, err := members(ctx, a, c, kind)
+	members, err := members(ctx, c, kind)
 	if err != nil {
 		return err
 	}
@@ -122,13 +121,13 @@ func removeMember(ctx context.Context, a *cli.App, c *client.Client, kind, name 
 		if m.GetName() == name {
 			r, err := a.Client.Projects.RemoveProjectMember(ctx, &berthv1.RemoveProjectMemberRequest{Kind: kind, MemberId: m.GetId()})
 			if err == nil {
-				a.Printf("Removed the %s %s from project %s.\n", kindText(kind), ui.OneLine(name), currentProject(a))
+				a.Printf("Removed the %s %s from project %s.\n", kindText(kind), ui.OneLine(name), a.SelectedNamespace())
 				a.Warn(r.GetWarnings())
 			}
 			return err
 		}
 	}
-	return problem.New(problem.NotFound, "", "project %q has no %s %q", currentProject(a), kindText(kind), name).WithRemedy("see %s", problem.Command("berth project member list"))
+	return problem.New(problem.NotFound, "", "project %q has no %s %q", a.SelectedNamespace(), kindText(kind), name).WithRemedy("see %s", problem.Command("berth project member list"))
 }
 
 func serviceAccountIssue(a *cli.App, use, short string, replace bool) *cobra.Command {
@@ -137,10 +136,9 @@ func serviceAccountIssue(a *cli.App, use, short string, replace bool) *cobra.Com
 	cmd := cli.Query(a, use, short, "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.IssuedToken, error) {
 		q.Name, q.Ttl = args[0], durationpb.New(ttl)
 		return c.Projects.CreateServiceAccount(ctx, q)
-	}, func(issued *berthv1.IssuedToken) error {
+	}, func(issued *berthv1.IssuedToken) {
 		a.Note("The token of %s expires %s. It is shown only once.", issued.GetToken().GetName(), issued.GetToken().EndTime().Local().Format(expiryLayout))
 		a.Printf("%s\n", issued.GetSecret())
-		return nil
 	})
 	cmd.Flags().StringVar(&q.Role, "role", "", "`role`: developer or viewer (default: the account's, or developer)")
 	cmd.Flags().DurationVar(&ttl, "ttl", 90*24*time.Hour, "lifetime of the token")

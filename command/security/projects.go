@@ -53,7 +53,7 @@ func projectCreate(a *cli.App) *cobra.Command {
 			}
 			q.Name = args[0]
 			return c.Projects.CreateProject(ctx, q)
-		}, func(r *berthv1.CreateProjectResponse) error { printCreatedProject(a, r); return nil })
+		}, func(r *berthv1.CreateProjectResponse) { printCreatedProject(a, r) })
 	cmd.Example = "  berth project create shop -owner alice -cpu 64 -memory 256GiB -storage 2TiB"
 	cmd.Flags().StringVar(&q.Owner, "owner", "", "`user` who owns the project; a new one is invited")
 	cmd.Flags().StringVar(&q.OwnerGroup, "owner-group", "", "`group` of users that owns the project")
@@ -101,52 +101,43 @@ func printCreatedProject(a *cli.App, r *berthv1.CreateProjectResponse) {
 }
 
 func projectList(a *cli.App) *cobra.Command {
-	cmd := a.Remote("list", "List the projects that you can see", "", func(ctx context.Context, c *client.Client, _ []string) error {
-		list, err := allNamespaces(ctx, a, c)
-		if err != nil {
-			return err
-		}
-		list = slices.DeleteFunc(list, func(n *berthv1.Namespace) bool { return n.GetTemplate() == "" && len(n.GetMembers()) == 0 })
-		return cli.ShowList(a, list, func() error {
-			if len(list) == 0 {
-				a.Note("No projects. An operator creates one with: berth project create NAME -owner USER")
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "CURRENT"}, ui.Column{Title: "PROJECT"}, ui.Column{Title: "MEMBERS", Right: true}, ui.Column{Title: "DESCRIPTION", Shrink: 11})
-			for _, n := range list {
-				t.Add(map[bool]string{true: "*"}[n.GetName() == currentProject(a)], n.GetName(), len(n.GetMembers()), ui.OneLine(n.GetDescription()))
-			}
-			return a.Table(t)
-		})
-	})
-	return a.WithOutput(cmd)
+	return cli.List(a, "list", "List the projects that you can see", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Namespace, error) {
+		list, err := allNamespaces(ctx, c)
+		return slices.DeleteFunc(list, func(n *berthv1.Namespace) bool { return n.GetTemplate() == "" && len(n.GetMembers()) == 0 }), err
+	}, cli.Table[*berthv1.Namespace]{
+		EmptyNote: "No projects. An operator creates one with: berth project create NAME -owner USER",
+		Columns:   []ui.Column{{Title: "CURRENT"}, {Title: "PROJECT"}, {Title: "MEMBERS", Right: true}, {Title: "DESCRIPTION", Shrink: 11}},
+		Row: func(n *berthv1.Namespace) []any {
+			return []any{map[bool]string{true: "*"}[n.GetName() == a.SelectedNamespace()], n.GetName(), len(n.GetMembers()), n.GetDescription()}
+		},
+	}.Printer(a))
 }
-
-func currentProject(a *cli.App) string { return cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default") }
 
 func projectStatus(a *cli.App) *cobra.Command {
 	cmd := a.Remote("status [NAME]", "Show a project's quota and use, and the defaults of its workloads", "", func(ctx context.Context, c *client.Client, args []string) error {
-		name := cmp.Or(strings.Join(args, ""), currentProject(a))
+		name := cmp.Or(strings.Join(args, ""), a.SelectedNamespace())
 		usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: name})
 		if err != nil {
 			return err
 		}
-		return a.Show(usage, func() error {
-			kind := workloadkind.WorkloadDefaults
-			r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: name, Name: kind.FixedName})
-			if err != nil && !problem.Is(err, problem.NotFound) {
-				return err
-			}
-			network, backup := "none; workloads use the nodes' bridges", "none"
-			if d := kind.Spec(r); d.GetNetwork() != "" {
-				network = d.GetNetwork() + ", with the security groups: " + cmp.Or(strings.Join(d.GetSecurityGroups(), ", "), "none")
-			}
-			if b := kind.Spec(r).GetBackup(); b.GetSchedule() != "" {
-				backup = fmt.Sprintf("%s (UTC), to target %s", ui.OneLine(b.GetSchedule()), b.GetTarget())
-			}
-			a.Printf("%s\nNetwork  %s\nBackups  %s\n\n", a.Paint(ui.Bold, name), network, backup)
-			return printQuota(a, usage)
-		})
+		if a.Structured() {
+			return a.Show(usage, nil)
+		}
+		kind := workloadkind.WorkloadDefaults
+		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: name, Name: kind.FixedName})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return err
+		}
+		network, backup := "none; workloads use the nodes' bridges", "none"
+		if d := kind.Spec(r); d.GetNetwork() != "" {
+			network = d.GetNetwork() + ", with the security groups: " + cmp.Or(strings.Join(d.GetSecurityGroups(), ", "), "none")
+		}
+		if b := kind.Spec(r).GetBackup(); b.GetSchedule() != "" {
+			backup = fmt.Sprintf("%s (UTC), to target %s", ui.OneLine(b.GetSchedule()), b.GetTarget())
+		}
+		a.Printf("%s\nNetwork  %s\nBackups  %s\n\n", a.Paint(ui.Bold, name), network, backup)
+		printQuota(a, usage)
+		return nil
 	})
 	cmd.ValidArgsFunction = a.CompleteNamespaces
 	return a.WithOutput(cmd)

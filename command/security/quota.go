@@ -3,6 +3,7 @@ package security
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -86,7 +87,7 @@ func borrowWarnings(ctx context.Context, c *client.Client) []string {
 }
 
 // printQuota prints a namespace's usage and limits.
-func printQuota(a *cli.App, u *berthv1.NamespaceUsage) error {
+func printQuota(a *cli.App, u *berthv1.NamespaceUsage) {
 	t := ui.NewTable(ui.Column{Title: "RESOURCE"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})
 	row := func(resource string, used, quota uint64, format func(uint64) string) {
 		limit, remaining := "-", "-"
@@ -96,11 +97,10 @@ func printQuota(a *cli.App, u *berthv1.NamespaceUsage) error {
 		t.Add(resource, format(used), limit, remaining)
 	}
 	q, used := u.GetQuota(), u.GetUsed()
-	formatMilli := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
-	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), formatMilli)
+	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), ui.Milli)
 	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), ui.MiB)
 	if cpu, memory := q.BestEffortLimits(); used.GetBestEffortMemoryMib()+q.GetBestEffortCpuMilli()+q.GetBestEffortMemoryMib() > 0 {
-		row("best_effort_cpu", used.GetBestEffortCpuMilli(), cpu, formatMilli)
+		row("best_effort_cpu", used.GetBestEffortCpuMilli(), cpu, ui.Milli)
 		row("best_effort_memory", used.GetBestEffortMemoryMib(), memory, ui.MiB)
 	}
 	row("disk", used.GetDiskMib(), q.GetDiskMib(), ui.MiB)
@@ -108,15 +108,10 @@ func printQuota(a *cli.App, u *berthv1.NamespaceUsage) error {
 		row("storage", used.GetStorageMib(), q.GetStorageMib(), ui.MiB)
 	}
 	row("allocs", used.GetAllocs(), q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
-	kinds := map[string]bool{}
-	for kind := range q.GetDevicesMilli() {
-		kinds[kind] = true
+	kinds := slices.Concat(cli.SortedKeys(q.GetDevicesMilli()), cli.SortedKeys(used.GetDevicesMilli()))
+	slices.Sort(kinds)
+	for _, kind := range slices.Compact(kinds) {
+		row(kind, used.GetDevicesMilli()[kind], q.GetDevicesMilli()[kind], ui.Milli)
 	}
-	for kind := range used.GetDevicesMilli() {
-		kinds[kind] = true
-	}
-	for _, kind := range cli.SortedKeys(kinds) {
-		row(kind, used.GetDevicesMilli()[kind], q.GetDevicesMilli()[kind], formatMilli)
-	}
-	return a.Table(t)
+	a.Table(t)
 }

@@ -2,10 +2,8 @@ package security
 
 import (
 	"context"
-	"io"
-	"os"
+	"math"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -24,16 +22,19 @@ func VarCommands(a *cli.App) *cobra.Command {
 		varList(a), varGet(a), varPut(a), varDelete(a))
 }
 
+// VariableTable lists variables, without their values.
+var VariableTable = cli.Table[*berthv1.Variable]{
+	Columns: []ui.Column{{Title: "VARIABLE", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "KEYS", Shrink: 10}, {Title: "CHANGED", Drop: 1}},
+	Row: func(v *berthv1.Variable) []any {
+		return []any{v.GetName(), v.GetNamespace(), strings.Join(cli.SortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime())}
+	},
+}
+
 func varList(a *cli.App) *cobra.Command {
 	var prefix string
 	cmd := cli.List(a, "list", "List variables", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Variable, error) {
 		return client.All(ctx, c.Variables.ListVariables, &berthv1.ListVariablesRequest{Prefix: prefix}, (*berthv1.ListVariablesResponse).GetVariables)
-	}, cli.Table[*berthv1.Variable]{
-		Columns: []ui.Column{{Title: "VARIABLE", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "KEYS", Shrink: 10}, {Title: "CHANGED", Drop: 1}},
-		Row: func(v *berthv1.Variable) []any {
-			return []any{v.GetName(), v.GetNamespace(), strings.Join(cli.SortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime(), time.Now())}
-		},
-	}.Printer(a))
+	}, VariableTable.Printer(a))
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	return cmd
 }
@@ -53,12 +54,11 @@ func varGet(a *cli.App) *cobra.Command {
 			a.Printf("%s", value)
 			return nil
 		}
-		return a.Show(v, func() error {
-			a.Printf("%s  revision %d  changed %s\n", a.Paint(ui.Bold, v.GetName()), v.GetModifyRevision(), ui.Ago(v.GetModifyTime(), time.Now()))
+		return a.Show(v, func() {
+			a.Printf("%s  revision %d  changed %s\n", a.Paint(ui.Bold, v.GetName()), v.GetModifyRevision(), ui.Ago(v.GetModifyTime()))
 			for _, k := range cli.SortedKeys(v.GetItems()) {
 				a.Printf("%s = %s\n", k, ui.OneLine(v.GetItems()[k]))
 			}
-			return nil
 		})
 	})
 	cmd.Flags().StringVar(&key, "key", "", "print only the value of this `key`")
@@ -103,7 +103,7 @@ func parseItems(a *cli.App, pairs []string) (map[string]string, error) {
 			return nil, problem.New(problem.Invalid, "KEY=VALUE", "item %d is not key=value", i+1) // the text may be a secret
 		}
 		if file, ok := strings.CutPrefix(value, "@"); ok {
-			data, err := readValue(a, file)
+			data, err := a.ReadInput(file, math.MaxInt64) // the servers limit the size
 			if err != nil {
 				return nil, problem.New(problem.Invalid, key, "cannot read the value: %w", ui.PathCause(err))
 			}
@@ -115,13 +115,6 @@ func parseItems(a *cli.App, pairs []string) (map[string]string, error) {
 		items[key] = value
 	}
 	return items, nil
-}
-
-func readValue(a *cli.App, file string) ([]byte, error) {
-	if file == "-" {
-		return io.ReadAll(a.In)
-	}
-	return os.ReadFile(file)
 }
 
 func varDelete(a *cli.App) *cobra.Command {

@@ -28,7 +28,8 @@ func Bench(out Output, cfg bench.Config, progress func(format string, args ...an
 	if out.JSON {
 		return out.printJSON(result)
 	}
-	return printBench(out, result)
+	printBench(out, result)
+	return nil
 }
 
 // newMeter measures the CPU time of the calling thread and the memory of the process.
@@ -72,7 +73,7 @@ var benchRows = []struct {
 	{"4-GPU slots left", func(f *bench.Figures) string { return optional(f.GPUSetsLeft) }},
 }
 
-func printBench(out Output, r *bench.Result) error {
+func printBench(out Output, r *bench.Result) {
 	out.printf("%d nodes (%s), %d instances placed, %d shapes, seed %d\n\n", r.Nodes, r.Cells, r.Allocs, r.Shapes, r.Seed)
 	names := slices.Sorted(maps.Keys(r.Reference))
 	t := newTable(1, append([]string{"", "engine"}, names...)...)
@@ -84,7 +85,7 @@ func printBench(out Output, r *bench.Result) error {
 		t.Add(values...)
 	}
 	e := r.Engine
-	return out.table(t, "\nMemory: %.0f bytes per node, %.0f per node for indexes, %.0f per allocation\nCPU: %.0f ms to build the fleet, %.0f ms to index it\n",
+	out.table(t, "\nMemory: %.0f bytes per node, %.0f per node for indexes, %.0f per allocation\nCPU: %.0f ms to build the fleet, %.0f ms to index it\n",
 		e.BytesPerNode, e.IndexBytesPerNode, e.BytesPerAlloc, e.FleetBuildMS, e.IndexBuildMS)
 }
 

@@ -15,7 +15,7 @@ type Output struct {
 	W    io.Writer
 	JSON bool
 	// Table renders a table to W.
-	Table func(*ui.Table) error
+	Table func(*ui.Table)
 }
 
 func (o Output) printf(format string, args ...any) { fmt.Fprintf(o.W, format, args...) }
@@ -27,12 +27,9 @@ func (o Output) printJSON(v any) error {
 }
 
 // table renders t, followed by a formatted summary.
-func (o Output) table(t *ui.Table, format string, args ...any) error {
-	if err := o.Table(t); err != nil {
-		return err
-	}
+func (o Output) table(t *ui.Table, format string, args ...any) {
+	o.Table(t)
 	o.printf(format, args...)
-	return nil
 }
 
 // newTable returns a table whose first textColumns columns are left-aligned. The rest hold numbers.

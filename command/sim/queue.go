@@ -39,9 +39,7 @@ func Queue(ctx context.Context, out Output, cfg queuesim.Config) error {
 			}
 			t.Add(size, w.Jobs, w.Pending, formatWait(w.P50), formatWait(w.P90), formatWait(w.P99), formatWait(w.Max))
 		}
-		if err := out.Table(t); err != nil {
-			return err
-		}
+		out.Table(t)
 	}
 	return nil
 }

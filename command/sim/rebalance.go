@@ -63,8 +63,9 @@ func printGain(out Output, g *vm.Gain, err error) error {
 	for i, o := range []vm.Outcome{g.Without, g.With} {
 		t.Add([]string{"off", "on"}[i], o.Unplaced, o.UnplacedCPUs, fmt.Sprintf("%.1f", o.EmptyHosts), percent(o.CPUPercent, 2), o.Violations)
 	}
-	if err := out.table(t, "cost: %s, %.0f GiB of memory copied, at most %d per VM\n", ui.Count(g.Moves, "move"), float64(g.MovedMiB)/1024, g.MostMoves); err != nil || g.Moves == 0 {
-		return err
+	out.table(t, "cost: %s, %.0f GiB of memory copied, at most %d per VM\n", ui.Count(g.Moves, "move"), float64(g.MovedMiB)/1024, g.MostMoves)
+	if g.Moves == 0 {
+		return nil
 	}
 	moves := float64(g.Moves)
 	out.printf("gain per move: %+.2f VMs and %+.2f vCPUs placed", float64(g.Without.Unplaced-g.With.Unplaced)/moves, float64(g.Without.UnplacedCPUs-g.With.UnplacedCPUs)/moves)

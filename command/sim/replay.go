@@ -87,7 +87,8 @@ func (o *Replay) openb(out Output) error {
 	for x := 0; x <= replay.Percent; x += 10 {
 		t.Add(percent(float64(x), 0), percent(r.AllocatedPercent[x], 2), percent(r.Fragmentation[x], 2))
 	}
-	return out.table(t, "%s: %d of %d pods not placed, %d violations\n", r.Policy, r.Unplaced, r.Arrived, r.Violations)
+	out.table(t, "%s: %d of %d pods not placed, %d violations\n", r.Policy, r.Unplaced, r.Arrived, r.Violations)
+	return nil
 }
 
 func (o *Replay) huawei(out Output) error {
@@ -126,8 +127,9 @@ func (o *Replay) huawei(out Output) error {
 	for _, name := range []string{"none", "affinity", "anti-affinity", "fault_domain"} {
 		t.Add(name, r.Strategies[name].Machines, r.Strategies[name].Unplaced)
 	}
-	return out.table(t, "CPU %.2f %%, memory %.2f %%, %d hosts untouched, fragmentation %.2f %%\n",
+	out.table(t, "CPU %.2f %%, memory %.2f %%, %d hosts untouched, fragmentation %.2f %%\n",
 		r.CPUPercent, r.MemoryPercent, r.UntouchedHosts, r.FragmentationPercent)
+	return nil
 }
 
 func (o *Replay) azure(out Output) error {
@@ -167,8 +169,9 @@ func (o *Replay) azure(out Output) error {
 		s := r.Samples[i]
 		t.Add(s.Seconds/3600, s.Machines, s.EmptyHosts, percent(s.CPUPercent, 1), percent(s.PackingPercent, 1))
 	}
-	return out.table(t, "%s: %d of %d VMs placed on %d hosts, %d violations\nmean: %.1f empty hosts, CPU %.2f %% of all hosts, %.2f %% of hosts in use\n",
+	out.table(t, "%s: %d of %d VMs placed on %d hosts, %d violations\nmean: %.1f empty hosts, CPU %.2f %% of all hosts, %.2f %% of hosts in use\n",
 		r.Policy, r.Placed, r.Machines, r.Hosts, r.Violations, r.MeanEmptyHosts, r.MeanCPUPercent, r.MeanPackingPercent)
+	return nil
 }
 
 // eventRows is roughly how many samples the table of an event replay shows.
@@ -196,8 +199,9 @@ func (o *Replay) events(out Output) error {
 			t.Add(s.Time.UTC().Format(time.RFC3339), s.Allocs, s.Nodes, s.EmptyNodes, percent(s.CPUPercent, 1))
 		}
 	}
-	return out.table(t, "%s: %d of %d allocations placed, %d on a different node than recorded, %d violations, %d skipped (unknown job)\n",
+	out.table(t, "%s: %d of %d allocations placed, %d on a different node than recorded, %d violations, %d skipped (unknown job)\n",
 		r.Policy, r.Arrived-r.Unplaced, r.Arrived, r.Moved, r.Violations, r.Skipped)
+	return nil
 }
 
 // maxTraceBytes limits the uncompressed size of a gzipped trace. Tests lower it.

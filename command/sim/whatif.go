@@ -49,7 +49,7 @@ func (w *WhatIf) Run(out Output, view *inspect.View, now time.Time) (placed bool
 	case out.JSON:
 		err = out.printJSON(whatIfJSON(answer))
 	case w.SVG != "-":
-		err = w.print(out, answer)
+		w.print(out, answer)
 	}
 	return len(answer.Unplaced) == 0, err
 }
@@ -86,14 +86,12 @@ func (w *WhatIf) writeSVG(out Output, svg []byte) error {
 }
 
 // print lists the placements by group and node, and explains the instances that do not fit.
-func (w *WhatIf) print(out Output, answer *whatif.Answer) error {
+func (w *WhatIf) print(out Output, answer *whatif.Answer) {
 	if len(answer.Stopped) > 0 {
 		out.printf("Stops %s of the previous version first.\n", ui.Count(len(answer.Stopped), "instance"))
 	}
 	if len(answer.Placements) > 0 {
-		if err := out.Table(placementTable(answer.Placements)); err != nil {
-			return err
-		}
+		out.Table(placementTable(answer.Placements))
 	} else if len(answer.Unplaced) == 0 {
 		out.printf("No instances to place.\n")
 	}
@@ -114,7 +112,6 @@ func (w *WhatIf) print(out Output, answer *whatif.Answer) error {
 		}
 	}
 	out.printf("\nbefore  %s\nafter   %s\n", formatLoad(&answer.Before), formatLoad(&answer.After))
-	return nil
 }
 
 func placementTable(placements []whatif.Placement) *ui.Table {

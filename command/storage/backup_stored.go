@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
@@ -28,18 +27,15 @@ func ListStoredBackups(ctx context.Context, a *cli.App, c *client.Client, target
 		return err
 	}
 	a.Warn(r.GetWarnings())
-	return cli.ShowList(a, r.GetBackups(), func() error {
+	return cli.ShowList(a, r.GetBackups(), func() {
 		if len(r.GetBackups()) == 0 {
 			a.Printf("No backups found. Create one with: berth backup create SOURCE\n")
-			return nil
+			return
 		}
-		if err := a.Table(storedBackupTable(r.GetBackups())); err != nil {
-			return err
-		}
+		storedBackupTable.Print(a, r.GetBackups())
 		if slices.ContainsFunc(r.GetBackups(), (*berthv1.StoredBackup).GetForeign) {
 			a.Note("Foreign backups belong to another cluster or a deleted namespace. To restore them, first run: berth backup adopt -target TARGET -n NAMESPACE OWNER")
 		}
-		return nil
 	})
 }
 
@@ -74,10 +70,10 @@ func FindSource(a *cli.App, cmd *cobra.Command) ([]string, error) {
 		WithRemedy("add -target %s and either the VM's allocation, or -node NODE -machine %s%s", b.GetTarget(), shellescape.Quote(machine), job)
 }
 
-func storedBackupTable(all []*berthv1.StoredBackup) *ui.Table {
-	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "TARGET", Drop: 2}, ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "SOURCE", Shrink: 16},
-		ui.Column{Title: "SOURCE ID", Drop: 1}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true, Drop: 3}, ui.Column{Title: "NOTES"})
-	for _, b := range all {
+var storedBackupTable = cli.Table[*berthv1.StoredBackup]{
+	Columns: []ui.Column{{Title: "BACKUP"}, {Title: "TARGET", Drop: 2}, {Title: "NAMESPACE", Shrink: 9}, {Title: "SOURCE", Shrink: 16},
+		{Title: "SOURCE ID", Drop: 1}, {Title: "CREATED"}, {Title: "SIZE", Right: true, Drop: 3}, {Title: "NOTES"}},
+	Row: func(b *berthv1.StoredBackup) []any {
 		source, notes := b.GetKind()+"/"+b.GetName(), BackupNotes(b.GetEncrypted(), b.GetDamaged())
 		if b.GetKind() == "vm" { // the value of -machine
 			source = b.GetNamespace() + "/" + b.GetName()
@@ -85,10 +81,9 @@ func storedBackupTable(all []*berthv1.StoredBackup) *ui.Table {
 		if b.GetForeign() {
 			notes = append(notes, "foreign (owner "+shortOwner(b.GetOwner())+")")
 		}
-		t.Add(b.GetId(), b.GetTarget(), b.GetNamespace(), source, cmp.Or(ui.ShortID(b.GetSourceId()), "-"), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()),
-			cmp.Or(strings.Join(notes, ", "), "-"))
-	}
-	return t
+		return []any{b.GetId(), b.GetTarget(), b.GetNamespace(), source, cmp.Or(ui.ShortID(b.GetSourceId()), "-"), ui.Ago(b.GetCreateTime()), ui.MiB(b.GetSizeMib()),
+			cmp.Or(strings.Join(notes, ", "), "-")}
+	},
 }
 
 // BackupNotes returns the remarks about a backup for a table.
@@ -130,9 +125,9 @@ func BackupAdopt(a *cli.App) *cobra.Command {
 				q.Owner = args[0]
 			}
 			return adoptBackups(ctx, a, c, q)
-		}, func(adopted []*berthv1.StoredBackup) error {
+		}, func(adopted []*berthv1.StoredBackup) {
 			a.Printf("Adopted %s.\n", ui.Count(len(adopted), "backup"))
-			return a.Table(storedBackupTable(adopted))
+			storedBackupTable.Print(a, adopted)
 		})
 	cmd.Flags().StringVar(&q.Target, "target", "default", "backup_target `resource`")
 	return cmd

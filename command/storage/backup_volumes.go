@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -32,10 +31,9 @@ func RestoreBackupDisk(ctx context.Context, a *cli.App, c *client.Client, cmd *c
 	if err != nil {
 		return err
 	}
-	return a.Show(f.Backup, func() error {
+	return a.Show(f.Backup, func() {
 		a.Printf("Restored disk %s of backup %s as volume %s. To read its files, add it to a VM's config:\n", disk, f.Backup.GetId(), name)
 		a.Printf("  disk \"recovery\" {\n    volume    = %q\n    read_only = true\n  }\n", name)
-		return nil
 	})
 }
 
@@ -119,5 +117,5 @@ const VolumePrefix = "volume/"
 
 // PrintVerified names a backup's source, because several volumes or VMs may have had its name.
 func PrintVerified(a *cli.App, id, source, sourceID string, created *timestamppb.Timestamp) {
-	a.Printf("Verified backup %s. Source: %s (ID %s). Created: %s.\n", id, source, cmp.Or(ui.ShortID(sourceID), "unknown"), ui.Ago(created, time.Now()))
+	a.Printf("Verified backup %s. Source: %s (ID %s). Created: %s.\n", id, source, cmp.Or(ui.ShortID(sourceID), "unknown"), ui.Ago(created))
 }

@@ -29,33 +29,35 @@ func recycleList(a *cli.App) *cobra.Command {
 			return err
 		}
 		if disks {
-			return cli.ShowList(a, bin.GetDisks(), func() error { return printDisks(a, bin.GetDisks()) })
+			return cli.ShowList(a, bin.GetDisks(), func() { printDisks(a, bin.GetDisks()) })
 		}
 		jobs, err := client.All(ctx, c.Jobs.ListJobs, &berthv1.ListJobsRequest{Filter: "disks != 0"}, (*berthv1.ListJobsResponse).GetJobs)
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, jobs, func() error {
+		return cli.ShowList(a, jobs, func() {
 			if len(bin.GetDisks())+len(jobs) == 0 {
 				a.Printf("The recycle bin is empty.\n")
-				return nil
+				return
 			}
 			if len(bin.GetDisks()) > 0 {
-				if err := printDisks(a, bin.GetDisks()); err != nil || len(jobs) == 0 {
-					return err
+				printDisks(a, bin.GetDisks())
+				if len(jobs) == 0 {
+					return
 				}
 				a.Printf("\n")
 			}
-			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "STATUS"}, ui.Column{Title: "DISKS", Right: true},
-				ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "IN", Right: true})
-			for _, j := range jobs {
-				status := cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())
-				if j.GetPurged() {
-					status = "purged"
-				}
-				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), cli.LocalTime(j.GetDisksUntil()), cli.FormatUntil(j.GetDisksUntil()))
-			}
-			return a.Table(t)
+			cli.Table[*berthv1.JobSummary]{
+				Columns: []ui.Column{{Title: "JOB", Shrink: 12}, {Title: "NAMESPACE", Drop: 1}, {Title: "STATUS"}, {Title: "DISKS", Right: true},
+					{Title: "KEPT UNTIL"}, {Title: "IN", Right: true}},
+				Row: func(j *berthv1.JobSummary) []any {
+					status := cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())
+					if j.GetPurged() {
+						status = "purged"
+					}
+					return []any{j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), cli.LocalTime(j.GetDisksUntil()), cli.FormatUntil(j.GetDisksUntil())}
+				},
+			}.Print(a, jobs)
 		})
 	})
 	cmd.Flags().BoolVar(&disks, "disks", false, "list only the disks")
@@ -93,11 +95,10 @@ func recycleRestore(a *cli.App) *cobra.Command {
 }
 
 func recycleDelete(a *cli.App) *cobra.Command {
-	var yes bool
 	cmd := a.Remote("delete JOB|ID", "Delete a retained disk, or a stopped job with all its disks", "", func(ctx context.Context, c *client.Client, args []string) error {
 		job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 		if problem.Is(err, problem.NotFound) {
-			return deleteDisks(ctx, a, c, args[0], yes)
+			return deleteDisks(ctx, a, c, args[0])
 		}
 		if err != nil {
 			return err
@@ -110,7 +111,7 @@ func recycleDelete(a *cli.App) *cobra.Command {
 			return err
 		}
 		WarnJobDisks(a, job, "deletes")
-		if err := a.Confirm(yes, "Permanently delete the disks of job %s%s?", args[0], machines); err != nil {
+		if err := a.Confirm("Permanently delete the disks of job %s%s?", args[0], machines); err != nil {
 			return err
 		}
 		_, err = c.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Job: args[0], Purge: true, Discard: true, Check: true, CheckRevision: job.GetSpecRevision()})
@@ -119,7 +120,7 @@ func recycleDelete(a *cli.App) *cobra.Command {
 		}
 		return err
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return cmd
 }

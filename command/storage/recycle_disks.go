@@ -18,21 +18,22 @@ import (
 // restoreTimeout bounds a restore, which may copy disks between nodes.
 const restoreTimeout = 24 * time.Hour
 
-func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) error {
-	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "INSTANCE", Shrink: 12}, ui.Column{Title: "DISK"}, ui.Column{Title: "NODE"},
-		ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "REASON", Shrink: 12})
-	for _, d := range disks {
-		expiry := "no expiry"
-		if d.GetExpireTime() != nil {
-			expiry = cli.LocalTime(d.GetExpireTime())
-		}
-		reason := ui.OneLine(d.GetReason())
-		if d.GetOrphaned() && d.GetCopiedTo() != "" {
-			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
-		}
-		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason)
-	}
-	return a.Table(t)
+func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) {
+	cli.Table[*berthv1.RetainedDisk]{
+		Columns: []ui.Column{{Title: "ID"}, {Title: "INSTANCE", Shrink: 12}, {Title: "DISK"}, {Title: "NODE"},
+			{Title: "SIZE", Right: true}, {Title: "KEPT UNTIL"}, {Title: "REASON", Shrink: 12}},
+		Row: func(d *berthv1.RetainedDisk) []any {
+			expiry := "no expiry"
+			if d.GetExpireTime() != nil {
+				expiry = cli.LocalTime(d.GetExpireTime())
+			}
+			reason := ui.OneLine(d.GetReason())
+			if d.GetOrphaned() && d.GetCopiedTo() != "" {
+				reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
+			}
+			return []any{ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason}
+		},
+	}.Print(a, disks)
 }
 
 func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to string) error {
@@ -49,17 +50,16 @@ func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to strin
 	if err != nil {
 		return err
 	}
-	return a.Show(r, func() error {
+	return a.Show(r, func() {
 		if r.GetVolume() != "" {
 			a.Printf("Restored volume %s.\n", r.GetVolume())
-			return nil
+			return
 		}
 		effect := "is restarting with it"
 		if r.GetEvaluationId() == "" {
 			effect = "uses it at its next start"
 		}
 		a.Printf("Restored %s: %s %s. The data it replaces goes to the recycle bin.\n", id, r.GetInstance(), effect)
-		return nil
 	})
 }
 
@@ -76,7 +76,7 @@ func DiskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []stri
 
 // deleteDisks deletes the retained disks of the purged job with the given name, or else the disk
 // with that ID.
-func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string, yes bool) error {
+func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string) error {
 	ids, err := DiskIDsOfJob(ctx, c, name)
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string,
 	if len(ids) == 0 {
 		ids = []string{name}
 	}
-	if err := a.Confirm(yes, "Permanently delete %s from the recycle bin?", name); err != nil {
+	if err := a.Confirm("Permanently delete %s from the recycle bin?", name); err != nil {
 		return err
 	}
 	for _, id := range ids {
@@ -98,13 +98,12 @@ func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string,
 
 // AllocStartEmpty returns `berth alloc start-empty`.
 func AllocStartEmpty(a *cli.App) *cobra.Command {
-	var yes bool
 	cmd := a.Remote("start-empty ALLOC", "Start an allocation without the disks it is waiting for",
 		"Use this when the node that has the disks will not return soon. If it does return, the old disks go to the recycle bin. "+
 			"If only the file of one disk was lost, that disk is created again and the others are kept.",
 		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			WarnAllocDisks(ctx, a, c, args[0], "", "abandons")
-			if err := a.Confirm(yes, "Start allocation %s with empty disks?", args[0]); err != nil {
+			if err := a.Confirm("Start allocation %s with empty disks?", args[0]); err != nil {
 				return err
 			}
 			if _, err = c.Recycle.StartEmpty(ctx, &berthv1.StartEmptyRequest{AllocId: args[0]}); err == nil {
@@ -112,8 +111,7 @@ func AllocStartEmpty(a *cli.App) *cobra.Command {
 			}
 			return err
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }
 
 // NoteKeptDisks tells the user what a stop does to disks that have the default retention.

@@ -12,14 +12,14 @@ import (
 )
 
 func volumeFormatPool(a *cli.App) *cobra.Command {
-	var wipe, yes bool
+	var wipe bool
 	cmd := volumeLeaf(a, "format-pool POOL", "Prepare the LUN of a storage pool of the type lvm",
 		"A LUN with any data is formatted only with -wipe. A LUN that is already formatted for the pool is never changed.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
 			pool := ref.GetName()
 			r, err := c.FormatPool(ctx, &berthv1.FormatPoolRequest{Name: pool})
 			if content := r.GetContent(); content != "" && wipe {
-				if err := a.Confirm(yes, "The LUN of pool %s holds %s. Erase it?", pool, ui.OneLine(content)); err != nil {
+				if err := a.Confirm("The LUN of pool %s holds %s. Erase it?", pool, ui.OneLine(content)); err != nil {
 					return err
 				}
 				r, err = c.FormatPool(ctx, &berthv1.FormatPoolRequest{Name: pool, Wipe: content})
@@ -35,6 +35,5 @@ func volumeFormatPool(a *cli.App) *cobra.Command {
 			return nil
 		})
 	cmd.Flags().BoolVar(&wipe, "wipe", false, "erase the data that the LUN holds")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

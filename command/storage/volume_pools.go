@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,7 +29,6 @@ func volumeLeaf(a *cli.App, use, short, long string, do func(context.Context, be
 }
 
 func volumeSnapshotCommands(a *cli.App) *cobra.Command {
-	var yes bool
 	create := volumeLeaf(a, "create VOLUME [NAME]", "Take a snapshot of a volume",
 		"A mounted filesystem is frozen meanwhile. A shared volume is not: except on CephFS and CSI, its snapshot is a copy of files that may be changing. The default name is the time.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
@@ -43,17 +43,11 @@ func volumeSnapshotCommands(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, v.GetState().GetSnapshots(), func() error {
-			if len(v.GetState().GetSnapshots()) == 0 {
-				a.Note("Volume %s has no snapshots.", v.GetName())
-				return nil
-			}
-			return printVolumeSnapshots(a, v)
-		})
+		return cli.ShowList(a, v.GetState().GetSnapshots(), func() { printVolumeSnapshots(a, v) })
 	})
 	revert := volumeLeaf(a, "revert VOLUME NAME", "Replace the content of an unused volume with a snapshot", "",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) (err error) {
-			if err = a.Confirm(yes, "Discard all changes to volume %s since snapshot %s?", ref.GetName(), ref.GetItem()); err != nil {
+			if err = a.Confirm("Discard all changes to volume %s since snapshot %s?", ref.GetName(), ref.GetItem()); err != nil {
 				return err
 			}
 			if _, err = c.RevertVolume(ctx, ref); err == nil {
@@ -61,7 +55,7 @@ func volumeSnapshotCommands(a *cli.App) *cobra.Command {
 			}
 			return err
 		})
-	revert.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(revert)
 	remove := volumeLeaf(a, "delete VOLUME NAME", "Delete a snapshot of a volume", "", func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) (err error) {
 		if _, err = c.DeleteVolumeSnapshot(ctx, ref); err == nil {
 			a.Printf("Deleted snapshot %s of volume %s.\n", ref.GetItem(), ref.GetName())
@@ -95,24 +89,22 @@ func volumePools(a *cli.App) *cobra.Command {
 	return cli.List(a, "pools [NAME]", "List storage pools with their capacity, usage and health", "", func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.PoolUsage, error) {
 		r, err := c.Volumes.ListPools(ctx, &berthv1.ListPoolsRequest{Name: strings.Join(args, "")})
 		return r.GetPools(), err
-	}, func(pools []*berthv1.PoolUsage) error {
-		if len(pools) == 0 {
-			a.Note("No storage pools found. Each node has the pool local; declare others with berth apply.")
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "POOL"}, ui.Column{Title: "TYPE", Drop: 1}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "CAPACITY", Right: true},
-			ui.Column{Title: "USED", Right: true}, ui.Column{Title: "PROVISIONED", Right: true}, ui.Column{Title: "STATUS", Shrink: 12})
-		for _, p := range pools {
-			status := "ready"
-			if p.GetNodes() == 0 || p.GetProblem() != "" {
-				status = ui.OneLine(cmp.Or(p.GetProblem(), "no node can use it"))
-			} else if p.GetWarning() != "" {
-				status = "degraded: " + ui.OneLine(p.GetWarning())
-			}
-			t.Add(p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
-				optionalMiB(p.GetProvisionedMib()), status)
-		}
-		err := a.Table(t)
+	}, func(pools []*berthv1.PoolUsage) {
+		cli.Table[*berthv1.PoolUsage]{
+			EmptyNote: "No storage pools found. Each node has the pool local; declare others with berth apply.",
+			Columns: []ui.Column{{Title: "POOL"}, {Title: "TYPE", Drop: 1}, {Title: "NODE", Shrink: 8}, {Title: "CAPACITY", Right: true},
+				{Title: "USED", Right: true}, {Title: "PROVISIONED", Right: true}, {Title: "STATUS", Shrink: 12}},
+			Row: func(p *berthv1.PoolUsage) []any {
+				status := "ready"
+				if p.GetNodes() == 0 || p.GetProblem() != "" {
+					status = ui.OneLine(cmp.Or(p.GetProblem(), "no node can use it"))
+				} else if p.GetWarning() != "" {
+					status = "degraded: " + ui.OneLine(p.GetWarning())
+				}
+				return []any{p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
+					optionalMiB(p.GetProvisionedMib()), status}
+			},
+		}.Print(a, pools)
 		for _, p := range pools {
 			if ids := p.GetUnknownIds(); len(ids) > 0 {
 				a.Printf("\nPool %s holds data that the cluster has no record of, and keeps it: %s\n",
@@ -120,63 +112,50 @@ func volumePools(a *cli.App) *cobra.Command {
 				a.Printf("Use it again with: berth volume create -pool %s -adopt ID NAME\n", p.GetName())
 			}
 		}
-		return err
 	})
 }
 
 // printPoolVolume prints the lines of `volume status` that only a volume in a pool has.
-func printPoolVolume(a *cli.App, v *berthv1.Volume) {
+func printPoolVolume(field cli.Field, v *berthv1.Volume) {
 	spec, x := v.GetSpec(), v.GetState()
-	line := func(title string, parts ...string) {
-		var shown []string
-		for _, part := range parts {
-			if part != "" {
-				shown = append(shown, ui.OneLine(part))
-			}
-		}
-		if len(shown) > 0 {
-			a.Printf("%-8s %s\n", title, strings.Join(shown, ", "))
-		}
-	}
 	when := func(condition bool, format string, args ...any) string {
 		if !condition {
 			return ""
 		}
 		return fmt.Sprintf(format, args...)
 	}
-	line("Pool", x.GetPool(), when(x.GetMove() != nil, "moving to %s", strings.TrimSpace(x.GetMove().GetPool()+" "+cmp.Or(x.GetMove().GetNodeName(), ui.ShortID(x.GetMove().GetNodeId())))))
-	line("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
-	line("Data ID", when(x.GetMissing(), "%s", x.GetId()))
-	line("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
-	line("Content", spec.GetContent(), when(spec.GetShared(), "shared"), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
-	line("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))
-	line("Limits", when(spec.GetIops() > 0, "%d IOPS", spec.GetIops()), when(spec.GetBandwidthMib() > 0, "%s/s", ui.MiB(spec.GetBandwidthMib())))
-	line("Snapshot", when(spec.GetSnapshot() != nil, "%q, keep %d", spec.GetSnapshot().GetSchedule(), spec.GetSnapshot().GetKeep()), when(x.GetSnapshotError() != "", "failed: %s", x.GetSnapshotError()))
+	field("Pool", x.GetPool(), when(x.GetMove() != nil, "moving to %s", strings.TrimSpace(x.GetMove().GetPool()+" "+cmp.Or(x.GetMove().GetNodeName(), ui.ShortID(x.GetMove().GetNodeId())))))
+	field("Node", when(v.GetNodeId() != "", "%s (%s)", v.GetNodeName(), ui.ShortID(v.GetNodeId())), when(spec.GetFollow() && v.GetNodeId() != "", "follows drains"))
+	field("Data ID", when(x.GetMissing(), "%s", x.GetId()))
+	field("Size", ui.MiB(x.GetSizeMib()), when(x.GetUsedMib() > 0, "%s used", ui.MiB(x.GetUsedMib())), when(spec.GetSizeMib() > x.GetSizeMib(), "growing to %s", ui.MiB(spec.GetSizeMib())))
+	field("Content", spec.GetContent(), when(spec.GetShared(), "shared"), when(spec.GetThick(), "thick"), when(spec.GetEncrypted(), "encrypted"))
+	field("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))
+	field("Limits", when(spec.GetIops() > 0, "%d IOPS", spec.GetIops()), when(spec.GetBandwidthMib() > 0, "%s/s", ui.MiB(spec.GetBandwidthMib())))
+	field("Snapshot", when(spec.GetSnapshot() != nil, "%q, keep %d", spec.GetSnapshot().GetSchedule(), spec.GetSnapshot().GetKeep()), when(x.GetSnapshotError() != "", "failed: %s", x.GetSnapshotError()))
 	policy, due := spec.GetBackup(), x.GetBackupDueTime()
-	line("Backup", when(x.GetLastBackup() != nil, "newest %s", ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())), when(policy != nil && x.GetLastBackup() == nil, "none yet"),
-		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due, time.Now())), when(policy.GetSchedule() != "", "%q", policy.GetSchedule()),
+	field("Backup", when(x.GetLastBackup() != nil, "newest %s", ui.Ago(x.GetLastBackup().GetCreateTime())), when(policy != nil && x.GetLastBackup() == nil, "none yet"),
+		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due)), when(policy.GetSchedule() != "", "%q", policy.GetSchedule()),
 		when(policy != nil, "keep %d at %s", policy.GetKeep(), policy.GetTarget()), when(policy.GetHourly() > 0, "%d hourly", policy.GetHourly()),
 		when(policy.GetDaily() > 0, "%d daily", policy.GetDaily()), when(policy.GetWeekly() > 0, "%d weekly", policy.GetWeekly()), when(x.GetBackupError() != "", "failed: %s", x.GetBackupError()))
 	for _, w := range x.GetWriters() {
-		line("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), cmp.Or(w.GetNodeName(), ui.ShortID(w.GetNodeId())),
-			ui.Ago(w.GetFenceTime(), time.Now())))
+		field("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), cmp.Or(w.GetNodeName(), ui.ShortID(w.GetNodeId())),
+			ui.Ago(w.GetFenceTime())))
 	}
 }
 
-func printVolumeSnapshots(a *cli.App, v *berthv1.Volume) error {
-	t := ui.NewTable(ui.Column{Title: "SNAPSHOT", Shrink: 12}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "SCHEDULED", Drop: 1},
-		ui.Column{Title: "USED", Right: true, Drop: 2}, ui.Column{Title: "STATUS"})
-	found := false
-	for _, s := range v.GetState().GetSnapshots() {
-		t.Add(s.GetName(), ui.Ago(s.GetCreateTime(), time.Now()), ui.MiB(s.GetSizeMib()), map[bool]string{true: "yes", false: "no"}[s.GetScheduled()],
-			optionalMiB(s.GetUsedMib()), snapshotStatus(s))
-		found = found || s.GetFound()
-	}
-	err := a.Table(t)
-	if found {
+func printVolumeSnapshots(a *cli.App, v *berthv1.Volume) {
+	snapshots := v.GetState().GetSnapshots()
+	cli.Table[*berthv1.VolumeSnapshot]{
+		EmptyNote: "Volume " + v.GetName() + " has no snapshots.",
+		Columns: []ui.Column{{Title: "SNAPSHOT", Shrink: 12}, {Title: "CREATED"}, {Title: "SIZE", Right: true}, {Title: "SCHEDULED", Drop: 1},
+			{Title: "USED", Right: true, Drop: 2}, {Title: "STATUS"}},
+		Row: func(s *berthv1.VolumeSnapshot) []any {
+			return []any{s.GetName(), ui.Ago(s.GetCreateTime()), ui.MiB(s.GetSizeMib()), ui.YesNo(s.GetScheduled()), optionalMiB(s.GetUsedMib()), snapshotStatus(s)}
+		},
+	}.Print(a, snapshots)
+	if slices.ContainsFunc(snapshots, (*berthv1.VolumeSnapshot).GetFound) {
 		a.Printf("\nThe pool held the snapshots marked \"found\" without a record. They are kept until you delete them.\n")
 	}
-	return err
 }
 
 func snapshotStatus(s *berthv1.VolumeSnapshot) string {

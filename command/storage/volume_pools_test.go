@@ -12,7 +12,7 @@ import (
 func TestVolumeStatusShowsTheIDOfMissingData(t *testing.T) {
 	for _, missing := range []bool{false, true} {
 		a, out, _ := clitest.App()
-		printPoolVolume(a, &berthv1.Volume{State: &berthv1.VolumeState{Id: "v1", Missing: missing}})
+		printPoolVolume(a.Fields(8), &berthv1.Volume{State: &berthv1.VolumeState{Id: "v1", Missing: missing}})
 		if strings.Contains(out.String(), "Data ID  v1\n") != missing {
 			t.Errorf("missing=%t: got\n%s", missing, out)
 		}

@@ -168,7 +168,7 @@ func volumeRename(a *cli.App) *cobra.Command {
 				return err
 			}
 			a.Warn(r.GetWarnings())
-			return a.Show(r.GetVolume(), func() error { a.Printf("Renamed volume %s to %s.\n", args[0], r.GetVolume().GetName()); return nil })
+			return a.Report(r.GetVolume(), "Renamed volume %s to %s.", args[0], r.GetVolume().GetName())
 		})
 	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
 	return a.WithOutput(cmd)

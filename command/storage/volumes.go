@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -49,14 +48,13 @@ func volumeCreate(a *cli.App) *cobra.Command {
 		if warning := v.GetState().GetSizeWarning(); warning != "" {
 			a.Warn([]string{warning})
 		}
-		return a.Show(v, func() error {
+		return a.Show(v, func() {
 			if v.GetSpec() != nil {
 				verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
 				a.Printf("%s volume %s with %s in %s.\n", verb, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
-				return nil
+				return
 			}
 			a.Printf("Created volume %s on node %s.\n", v.GetName(), v.GetNodeName())
-			return nil
 		})
 	})
 	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a pool, and in a cluster with one node")
@@ -79,43 +77,32 @@ func volumeList(a *cli.App) *cobra.Command {
 	var prefix string
 	cmd := cli.List(a, "list", "List named volumes and host volumes", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Volume, error) {
 		return client.All(ctx, c.Volumes.ListVolumes, &berthv1.ListVolumesRequest{Prefix: prefix}, (*berthv1.ListVolumesResponse).GetVolumes)
-	}, func(list []*berthv1.Volume) error {
-		if len(list) == 0 {
-			a.Note("No volumes found. Create one with: berth volume create NAME")
-			return nil
-		}
-		return printVolumes(a, list)
-	})
+	}, func(list []*berthv1.Volume) { PrintVolumes(a, list) })
 	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	return cmd
 }
 
-// printVolumes prints a table, which has columns for pools only if a volume is in one.
-func printVolumes(a *cli.App, list []*berthv1.Volume) error {
-	columns := []ui.Column{{Title: "VOLUME", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "TYPE", Drop: 1}, {Title: "NODE", Shrink: 8}, {Title: "STATUS"}}
-	pools := slices.ContainsFunc(list, func(v *berthv1.Volume) bool { return v.GetSpec() != nil })
-	if pools {
-		columns = append(columns, ui.Column{Title: "POOL"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "BACKUP", Drop: 3})
-	}
-	t := ui.NewTable(append(columns, ui.Column{Title: "USED BY", Shrink: 10})...)
-	for _, v := range list {
-		row := []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), cmp.Or(v.GetSpec().GetContent(), v.GetType()), cmp.Or(v.GetNodeName(), "-"), ui.Status(v.GetStatus().String())}
-		if v.GetSpec().GetShared() {
-			row[2] = "shared"
-		}
-		if x, backup := v.GetState(), "-"; pools {
-			if x.GetLastBackup() != nil {
-				backup = ui.Ago(x.GetLastBackup().GetCreateTime(), time.Now())
+// PrintVolumes prints a table, which has columns for pools only if a volume is in one.
+func PrintVolumes(a *cli.App, list []*berthv1.Volume) {
+	noPools := !slices.ContainsFunc(list, func(v *berthv1.Volume) bool { return v.GetSpec() != nil })
+	cli.Table[*berthv1.Volume]{
+		EmptyNote: "No volumes found. Create one with: berth volume create NAME",
+		Columns: []ui.Column{{Title: "VOLUME", Shrink: 12}, {Title: "NAMESPACE", Drop: 2}, {Title: "TYPE", Drop: 1}, {Title: "NODE", Shrink: 8}, {Title: "STATUS"},
+			{Title: "POOL", Omit: noPools}, {Title: "SIZE", Right: true, Omit: noPools}, {Title: "USED", Right: true, Omit: noPools}, {Title: "BACKUP", Drop: 3, Omit: noPools},
+			{Title: "USED BY", Shrink: 10}},
+		Row: func(v *berthv1.Volume) []any {
+			kind, x := cmp.Or(v.GetSpec().GetContent(), v.GetType()), v.GetState()
+			if v.GetSpec().GetShared() {
+				kind = "shared"
 			}
-			row = append(row, cmp.Or(x.GetPool(), "-"), optionalMiB(x.GetSizeMib()), optionalMiB(x.GetUsedMib()), backup)
-		}
-		var users []string
-		for _, claim := range v.GetClaims() {
-			users = append(users, claim.GetAllocName())
-		}
-		t.Add(append(row, strings.Join(users, " "))...)
-	}
-	err := a.Table(t)
+			var users []string
+			for _, claim := range v.GetClaims() {
+				users = append(users, claim.GetAllocName())
+			}
+			return []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), kind, cmp.Or(v.GetNodeName(), "-"), ui.Status(v.GetStatus().String()),
+				cmp.Or(x.GetPool(), "-"), optionalMiB(x.GetSizeMib()), optionalMiB(x.GetUsedMib()), ui.Ago(x.GetLastBackup().GetCreateTime()), strings.Join(users, " ")}
+		},
+	}.Print(a, list)
 	for _, v := range list {
 		if warning := v.GetState().GetContentWarning(); warning != "" {
 			a.Printf("\nVolume %s is suspect: %s.\n", v.GetName(), ui.OneLine(warning))
@@ -124,28 +111,24 @@ func printVolumes(a *cli.App, list []*berthv1.Volume) error {
 			a.Printf("\nVolume %s exceeds its size. Delete files, or grow it.\n", v.GetName())
 		}
 	}
-	return err
 }
 
 func volumeStatus(a *cli.App) *cobra.Command {
 	var node string
 	cmd := cli.Query(a, "status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.Volume, error) {
 		return c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: node})
-	}, func(v *berthv1.Volume) error { return printVolume(a, v) })
+	}, func(v *berthv1.Volume) { printVolume(a, v) })
 	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
 	return cmd
 }
 
-func printVolume(a *cli.App, v *berthv1.Volume) error {
+func printVolume(a *cli.App, v *berthv1.Volume) {
 	a.Printf("%s  %s volume  %s\n", a.Paint(ui.Bold, v.GetName()), v.GetType(), v.GetStatus())
-	if v.GetStatusReason() != "" {
-		a.Printf("Reason   %s\n", ui.OneLine(v.GetStatusReason()))
-	}
-	if warning := cmp.Or(v.GetState().GetContentWarning(), v.GetState().GetSizeWarning()); warning != "" {
-		a.Printf("Warning  %s\n", ui.OneLine(warning))
-	}
+	field := a.Fields(8)
+	field("Reason", v.GetStatusReason())
+	field("Warning", cmp.Or(v.GetState().GetContentWarning(), v.GetState().GetSizeWarning()))
 	if v.GetSpec() != nil {
-		printPoolVolume(a, v)
+		printPoolVolume(field, v)
 	} else {
 		a.Printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), ui.ShortID(v.GetNodeId()), ui.OneLine(v.GetPath()))
 	}
@@ -153,42 +136,35 @@ func printVolume(a *cli.App, v *berthv1.Volume) error {
 		a.Printf("Access   read-only\n")
 	}
 	if v.GetCreateTime() != nil {
-		a.Printf("Created  %s\n", ui.Ago(v.GetCreateTime(), time.Now()))
+		a.Printf("Created  %s\n", ui.Ago(v.GetCreateTime()))
 	}
 	if len(v.GetState().GetSnapshots()) > 0 {
 		a.Printf("\n")
-		if err := printVolumeSnapshots(a, v); err != nil {
-			return err
-		}
+		printVolumeSnapshots(a, v)
 	}
 	if len(v.GetClaims()) == 0 {
 		a.Printf("\nNot in use.\n")
-		return nil
+		return
 	}
-	a.Printf("\n")
-	columns := []ui.Column{{Title: "ALLOC"}, {Title: "NAME", Shrink: 12}, {Title: "NAMESPACE", Drop: 1}, {Title: "ACCESS"}}
-	if v.GetSpec().GetShared() {
-		columns = append(columns, ui.Column{Title: "NODE", Shrink: 8})
-	}
-	t := ui.NewTable(columns...)
-	for _, claim := range v.GetClaims() {
-		t.Add([]any{ui.ShortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess(), claim.GetNodeName()}[:len(columns)]...)
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.VolumeClaim]{
+		Columns: []ui.Column{{Title: "ALLOC"}, {Title: "NAME", Shrink: 12}, {Title: "NAMESPACE", Drop: 1}, {Title: "ACCESS"}, {Title: "NODE", Shrink: 8, Omit: !v.GetSpec().GetShared()}},
+		Row: func(claim *berthv1.VolumeClaim) []any {
+			return []any{ui.ShortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess(), claim.GetNodeName()}
+		},
+	}.Section(a, v.GetClaims())
 }
 
 func volumeDelete(a *cli.App) *cobra.Command {
 	var q berthv1.DeleteVolumeRequest
-	var yes bool
 	cmd := a.Remote("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume. A volume in a pool goes to the recycle bin for 7 days.", func(ctx context.Context, c *client.Client, args []string) error {
 		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: q.GetNode()})
 		if err != nil {
 			return err
 		}
 		if v.GetSpec() != nil {
-			return deletePoolVolume(ctx, a, c.Volumes, v, &q, yes)
+			return deletePoolVolume(ctx, a, c.Volumes, v, &q)
 		}
-		if err := a.Confirm(yes, "Delete volume %s and its data on node %s?", v.GetName(), v.GetNodeName()); err != nil {
+		if err := a.Confirm("Delete volume %s and its data on node %s?", v.GetName(), v.GetNodeName()); err != nil {
 			return err
 		}
 		q.Name, q.Node = v.GetName(), v.GetNodeId()
@@ -206,16 +182,15 @@ func volumeDelete(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&q.Node, "node", "", volumeNodeUsage)
 	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the volume's record and leave its data on the node")
 	cmd.Flags().BoolVar(&q.Purge, "purge", false, "destroy a volume in a pool now, instead of moving it to the recycle bin")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }
 
-func deletePoolVolume(ctx context.Context, a *cli.App, c berthv1.VolumeServiceClient, v *berthv1.Volume, q *berthv1.DeleteVolumeRequest, yes bool) error {
+func deletePoolVolume(ctx context.Context, a *cli.App, c berthv1.VolumeServiceClient, v *berthv1.Volume, q *berthv1.DeleteVolumeRequest) error {
 	question := "Move volume %s to the recycle bin?"
 	if q.GetPurge() {
 		question = "Permanently destroy volume %s and its snapshots?"
 	}
-	if err := a.Confirm(yes, question, v.GetName()); err != nil {
+	if err := a.Confirm(question, v.GetName()); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, VolumeTimeout)

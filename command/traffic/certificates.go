@@ -3,6 +3,7 @@ package traffic
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,19 +26,12 @@ func CertificateCommands(a *cli.App) *cobra.Command {
 
 func certificateList(a *cli.App) *cobra.Command {
 	return cli.List(a, "list", "List certificates with their expiry and problems", "With -json, prints the load balancers that have certificates.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Resource, error) {
-		return cli.Collect(func(token string) (page []*berthv1.Resource, _ string, _ error) {
-			resp, err := c.Resources.ListResources(ctx, &berthv1.ListResourcesRequest{Kind: traffickind.LoadBalancer.Name, PageToken: token})
-			for _, r := range resp.GetResources() {
-				if len(traffickind.LoadBalancerStatus(r).GetCertificates()) > 0 {
-					page = append(page, r)
-				}
-			}
-			return page, resp.GetNextPageToken(), err
-		})
-	}, func(list []*berthv1.Resource) error { return printCertificates(a, list) })
+		all, err := cli.Resources(ctx, c, traffickind.LoadBalancer.Name)
+		return slices.DeleteFunc(all, func(r *berthv1.Resource) bool { return len(traffickind.LoadBalancerStatus(r).GetCertificates()) == 0 }), err
+	}, func(list []*berthv1.Resource) { printCertificates(a, list) })
 }
 
-func printCertificates(a *cli.App, balancers []*berthv1.Resource) error {
+func printCertificates(a *cli.App, balancers []*berthv1.Resource) {
 	date := func(t *timestamppb.Timestamp) string {
 		if t == nil {
 			return "-"
@@ -61,11 +55,10 @@ func printCertificates(a *cli.App, balancers []*berthv1.Resource) error {
 			}
 		}
 	}
-	err := a.Table(t)
+	a.Table(t)
 	for _, text := range problems {
 		a.Printf("\n%s\n", text)
 	}
-	return err
 }
 
 func certificateCA(a *cli.App) *cobra.Command {

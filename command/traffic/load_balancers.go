@@ -2,7 +2,6 @@ package traffic
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -39,21 +38,17 @@ func ShowLoadBalancer(ctx context.Context, a *cli.App, c *client.Client, r *bert
 	if status.GetJob() != "" {
 		field("Logs", fmt.Sprintf("berth job logs -n %s %s", r.GetNamespace(), status.GetJob()))
 	}
-	replicas, err := replicaTable(ctx, c, r.GetNamespace(), status)
-	if err != nil {
+	if err := printReplicas(ctx, a, c, r.GetNamespace(), status); err != nil {
 		return err
 	}
+	listenerCertificateTable.Section(a, status.GetCertificates())
 	routes, err := routeTable(ctx, c, r.GetNamespace(), spec)
 	if err != nil {
 		return err
 	}
-	for _, t := range []*ui.Table{replicas, certificateTable(status), routes} {
-		if t != nil {
-			a.Printf("\n")
-			err = errors.Join(err, a.Table(t))
-		}
-	}
-	return err
+	a.Printf("\n")
+	a.Table(routes)
+	return nil
 }
 
 // instancesOf returns the instances of a service, which may not exist.
@@ -65,39 +60,34 @@ func instancesOf(ctx context.Context, c *client.Client, namespace, service strin
 	return r.GetInstances(), err
 }
 
-// replicaTable returns nil without replicas. Their service has the name of their job.
-func replicaTable(ctx context.Context, c *client.Client, namespace string, status *berthv1.LoadBalancerStatus) (*ui.Table, error) {
+// printReplicas prints the replicas, if there are any. Their service has the name of their job.
+func printReplicas(ctx context.Context, a *cli.App, c *client.Client, namespace string, status *berthv1.LoadBalancerStatus) error {
 	if status.GetJob() == "" {
-		return nil, nil
-	}
-	instances, err := instancesOf(ctx, c, namespace, status.GetJob())
-	if len(instances) == 0 {
-		return nil, err
-	}
-	t := ui.NewTable(ui.Column{Title: "REPLICA"}, ui.Column{Title: "NODE"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ANNOUNCES", Drop: 1}, ui.Column{Title: "REASON", Drop: 2, Shrink: 12})
-	for _, i := range instances {
-		announces := ""
-		if i.GetNodeId() == status.GetAnnounced().GetNodeId() {
-			announces = strings.Join(traffickind.AnnouncedAddresses(status.GetAnnounced()), ",")
-		}
-		t.Add(fmt.Sprintf("%.8s", i.GetAllocId()), i.GetNodeName(), ui.Status(map[bool]string{true: "ready", false: "pending"}[i.GetReady()]), announces, i.GetReason())
-	}
-	return t, nil
-}
-
-func certificateTable(status *berthv1.LoadBalancerStatus) *ui.Table {
-	if len(status.GetCertificates()) == 0 {
 		return nil
 	}
-	t := ui.NewTable(ui.Column{Title: "LISTENER"}, ui.Column{Title: "CERTIFICATE", Shrink: 20}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "PROBLEM", Drop: 1, Shrink: 20})
-	for _, c := range status.GetCertificates() {
+	instances, err := instancesOf(ctx, c, namespace, status.GetJob())
+	cli.Table[*berthv1.ServiceInstance]{
+		Columns: []ui.Column{{Title: "REPLICA"}, {Title: "NODE"}, {Title: "STATUS"}, {Title: "ANNOUNCES", Drop: 1}, {Title: "REASON", Drop: 2, Shrink: 12}},
+		Row: func(i *berthv1.ServiceInstance) []any {
+			announces := ""
+			if i.GetNodeId() == status.GetAnnounced().GetNodeId() {
+				announces = strings.Join(traffickind.AnnouncedAddresses(status.GetAnnounced()), ",")
+			}
+			return []any{ui.ShortID(i.GetAllocId()), i.GetNodeName(), ui.Status(map[bool]string{true: "ready", false: "pending"}[i.GetReady()]), announces, i.GetReason()}
+		},
+	}.Section(a, instances)
+	return err
+}
+
+var listenerCertificateTable = cli.Table[*berthv1.CertificateStatus]{
+	Columns: []ui.Column{{Title: "LISTENER"}, {Title: "CERTIFICATE", Shrink: 20}, {Title: "EXPIRES"}, {Title: "PROBLEM", Drop: 1, Shrink: 20}},
+	Row: func(c *berthv1.CertificateStatus) []any {
 		expires := "-"
 		if c.GetExpireTime() != nil {
 			expires = c.GetExpireTime().AsTime().Local().Format(time.DateTime)
 		}
-		t.Add(c.GetListener(), strings.Join(c.GetHosts(), ","), expires, c.GetProblem())
-	}
-	return t
+		return []any{c.GetListener(), strings.Join(c.GetHosts(), ","), expires, c.GetProblem()}
+	},
 }
 
 // routeTable has one row for each backend of each route.

@@ -31,14 +31,14 @@ func meshCalls(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, resp.GetCalls(), func() error { return printCalls(a, resp) })
+			return cli.ShowList(a, resp.GetCalls(), func() { printCalls(a, resp) })
 		})
 	cmd.Flags().DurationVar(&window, "window", time.Minute, "sum the calls of this `duration`, at most 1h")
 	return a.WithOutput(cmd)
 }
 
-func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) error {
-	return cli.Table[*berthv1.ServiceCalls]{
+func printCalls(a *cli.App, resp *berthv1.ListCallsResponse) {
+	cli.Table[*berthv1.ServiceCalls]{
 		Empty: fmt.Sprintf("No sidecar or load balancer has reported calls in the last %s.", resp.GetWindow().AsDuration()),
 		Columns: []ui.Column{{Title: "CALLER", Shrink: 16}, {Title: "SERVICE", Shrink: 12}, {Title: "CALLS"},
 			{Title: "RATE", Drop: 1}, {Title: "ERRORS"}, {Title: "DENIED"}, {Title: "LATENCY", Drop: 2}},
@@ -57,9 +57,8 @@ func meshBundle(a *cli.App) *cobra.Command {
 	return cli.Query(a, "bundle", "Print the certificates that verify X.509 workload identities", "With -json, also prints the trust domain.",
 		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.TrustBundle, error) {
 			return c.Mesh.GetTrustBundle(ctx, &berthv1.GetTrustBundleRequest{})
-		}, func(bundle *berthv1.TrustBundle) error {
+		}, func(bundle *berthv1.TrustBundle) {
 			a.Printf("%s", bundle.GetCertificates())
-			return nil
 		})
 }
 
@@ -69,13 +68,12 @@ func meshRotate(a *cli.App) *cobra.Command {
 		"Tasks and sidecars keep running and receive new certificates. The previous CA stays in the bundle for 24 hours.",
 		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.TrustBundle, error) {
 			return c.Mesh.RotateTrustBundle(ctx, &berthv1.RotateTrustBundleRequest{Revoke: revoke})
-		}, func(bundle *berthv1.TrustBundle) error {
+		}, func(bundle *berthv1.TrustBundle) {
 			if until := bundle.GetPreviousUntil(); until != nil {
 				a.Printf("Rotated the CA. The previous one is trusted until %s.\n", until.AsTime().UTC().Format(time.RFC3339))
 			} else {
 				a.Printf("Rotated the CA, and revoked the previous one.\n")
 			}
-			return nil
 		})
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "stop trusting the previous CA immediately; new connections fail until both sides have their new certificates")
 	return cmd

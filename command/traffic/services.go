@@ -6,7 +6,6 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -28,8 +27,8 @@ func serviceList(a *cli.App) *cobra.Command {
 		"A service is listed while an allocation provides it. Every agent resolves it in DNS as <service>.<namespace>.berth.",
 		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.ServiceSummary, error) {
 			return client.All(ctx, c.Services.ListServices, &berthv1.ListServicesRequest{Filter: filter}, (*berthv1.ListServicesResponse).GetServices)
-		}, func(list []*berthv1.ServiceSummary) error {
-			return cli.Table[*berthv1.ServiceSummary]{
+		}, func(list []*berthv1.ServiceSummary) {
+			cli.Table[*berthv1.ServiceSummary]{
 				Empty:   fmt.Sprintf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }", a.Client.Namespace()),
 				Columns: []ui.Column{{Title: "SERVICE"}, {Title: "NAMESPACE", Drop: 2}, {Title: "READY", Right: true}, {Title: "TAGS", Shrink: 8, Drop: 1}},
 				Row: func(s *berthv1.ServiceSummary) []any {
@@ -46,14 +45,14 @@ func serviceInfo(a *cli.App) *cobra.Command {
 	var ready bool
 	cmd := cli.Query(a, "status SERVICE", "Show the instances of a service", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.GetServiceResponse, error) {
 		return c.Services.GetService(ctx, &berthv1.GetServiceRequest{Service: args[0], Tag: tag, Ready: ready})
-	}, func(s *berthv1.GetServiceResponse) error { return printService(a, s) })
+	}, func(s *berthv1.GetServiceResponse) { printService(a, s) })
 	cmd.Flags().StringVar(&tag, "tag", "", "show only instances with this `tag`")
 	cmd.Flags().BoolVar(&ready, "ready", false, "show only ready instances")
 	cmd.ValidArgsFunction = completeServices(a)
 	return cmd
 }
 
-func printService(a *cli.App, s *berthv1.GetServiceResponse) error {
+func printService(a *cli.App, s *berthv1.GetServiceResponse) {
 	ready, standby, note := 0, 0, ""
 	for _, i := range s.GetInstances() {
 		if i.GetReady() {
@@ -65,11 +64,12 @@ func printService(a *cli.App, s *berthv1.GetServiceResponse) error {
 		}
 	}
 	a.Printf("%s  %d of %d ready%s  %s.%s.berth\n\n", a.Paint(ui.Bold, s.GetName()), ready, len(s.GetInstances())-standby, note, s.GetName(), s.GetNamespace())
-	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: 3}, ui.Column{Title: "ADDRESS"}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2}, ui.Column{Title: "TAGS", Shrink: 6, Drop: 4}, ui.Column{Title: "READY"}, ui.Column{Title: "REASON", Shrink: 10, Drop: 1})
-	for _, i := range s.GetInstances() {
-		t.Add(ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readiness(i)), ui.OneLine(i.GetReason()))
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.ServiceInstance]{
+		Columns: []ui.Column{{Title: "ALLOC"}, {Title: "JOB", Shrink: 8, Drop: 3}, {Title: "ADDRESS"}, {Title: "NODE", Shrink: 6, Drop: 2}, {Title: "TAGS", Shrink: 6, Drop: 4}, {Title: "READY"}, {Title: "REASON", Shrink: 10, Drop: 1}},
+		Row: func(i *berthv1.ServiceInstance) []any {
+			return []any{ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readiness(i)), i.GetReason()}
+		},
+	}.Print(a, s.GetInstances())
 }
 
 func endpoint(i *berthv1.ServiceInstance) string {
@@ -94,7 +94,7 @@ func readiness(i *berthv1.ServiceInstance) string {
 }
 
 // PrintAllocServices prints an allocation's services and their checks.
-func PrintAllocServices(a *cli.App, instances []*berthv1.ServiceInstance) error {
+func PrintAllocServices(a *cli.App, instances []*berthv1.ServiceInstance) {
 	for _, i := range instances {
 		a.Printf("\nservice %s  %s  %s", a.Paint(ui.Bold, i.GetService()), endpoint(i), a.Status(readiness(i)))
 		if i.GetReason() != "" {
@@ -104,15 +104,13 @@ func PrintAllocServices(a *cli.App, instances []*berthv1.ServiceInstance) error 
 		if len(i.GetChecks()) == 0 {
 			continue
 		}
-		t := ui.NewTable(ui.Column{Title: "CHECK"}, ui.Column{Title: "FOR", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 1}, ui.Column{Title: "OUTPUT", Shrink: 10})
-		for _, k := range i.GetChecks() {
-			t.Add(k.GetCheck(), k.GetOn(), ui.Status(k.GetStatus().String()), ui.Ago(k.GetSince(), time.Now()), ui.OneLine(k.GetOutput()))
-		}
-		if err := a.Table(t); err != nil {
-			return err
-		}
+		cli.Table[*berthv1.CheckState]{
+			Columns: []ui.Column{{Title: "CHECK"}, {Title: "FOR", Drop: 2}, {Title: "STATUS"}, {Title: "SINCE", Drop: 1}, {Title: "OUTPUT", Shrink: 10}},
+			Row: func(k *berthv1.CheckState) []any {
+				return []any{k.GetCheck(), k.GetOn(), ui.Status(k.GetStatus().String()), ui.Ago(k.GetSince()), k.GetOutput()}
+			},
+		}.Print(a, i.GetChecks())
 	}
-	return nil
 }
 
 func completeServices(a *cli.App) cobra.CompletionFunc {

@@ -36,7 +36,7 @@ func checkVMHasBackup(ctx context.Context, a *cli.App, c *client.Client, ref *be
 
 func vmBackupAttach(a *cli.App) *cobra.Command {
 	const disk = "recovery"
-	var f vmEditFlags
+	var f vmWaitFlags
 	ref := &berthv1.BackupRef{}
 	cmd := vmLeaf(a, "attach VM DISK", "Attach a disk of a VM's backup read-only, to recover files",
 		"The VM gets a copy of DISK, named \""+disk+"\". Remove it afterwards with berth vm disk remove.",
@@ -66,7 +66,7 @@ func vmBackupAttach(a *cli.App) *cobra.Command {
 		})
 	registerBackupID(cmd, ref)
 	registerTarget(cmd, &ref.Place)
-	f.register(a, cmd)
+	f.registerForEdit(a, cmd)
 	return cmd
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -33,7 +32,7 @@ func (s Subject) BackupCreate(a *cli.App) *cobra.Command {
 			for _, disk := range f.Backup.GetOmittedDisks() {
 				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; an encrypted volume needs a backup target", disk)})
 			}
-			return a.Show(f.Backup, func() error {
+			return a.Show(f.Backup, func() {
 				kind := "incremental from " + f.Backup.GetParent()
 				if f.Backup.GetParent() == "" {
 					kind = "full: " + ui.OneLine(f.Backup.GetReason())
@@ -42,7 +41,6 @@ func (s Subject) BackupCreate(a *cli.App) *cobra.Command {
 				if old := f.Backup.GetRemoved(); len(old) > 0 {
 					a.Printf("Removed: %s.\n", strings.Join(old, ", "))
 				}
-				return nil
 			})
 		})
 	registerPlace(cmd, &req.Place)
@@ -102,13 +100,13 @@ func (s Subject) BackupList(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, r.GetBackups(), func() error { return printBackups(a, r.GetBackups()) })
+			return cli.ShowList(a, r.GetBackups(), func() { printBackups(a, r.GetBackups()) })
 		})
 	s.registerRef(cmd, ref)
 	return a.WithOutput(cmd)
 }
 
-func printBackups(a *cli.App, backups []*berthv1.Backup) error {
+func printBackups(a *cli.App, backups []*berthv1.Backup) {
 	if len(backups) == 0 {
 		create := "berth backup create ALLOC"
 		if a.VM != nil {
@@ -118,21 +116,22 @@ func printBackups(a *cli.App, backups []*berthv1.Backup) error {
 		if a.VM != nil {
 			a.Printf("For the backups of earlier VMs of this name, run: %s\n", a.Qualify(a.VM.GetNamespace(), problem.Command("berth backup list")))
 		}
-		return nil
+		return
 	}
-	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1},
-		ui.Column{Title: "VM ID", Drop: 2}, ui.Column{Title: "NOTE", Drop: 3})
-	for _, b := range backups {
-		kind := "full"
-		switch {
-		case b.GetBroken() != "":
-			kind = "broken: " + ui.OneLine(b.GetBroken())
-		case b.GetParent() != "":
-			kind = "incremental"
-		}
-		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), bytesize.Format(backupBytes(b)), kind, cli.Named(a, b.GetMachine()), ui.ShortID(b.GetVmId()), backupNote(b))
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.Backup]{
+		Columns: []ui.Column{{Title: "BACKUP"}, {Title: "CREATED"}, {Title: "SIZE", Right: true}, {Title: "KIND"}, {Title: "VM", Drop: 1},
+			{Title: "VM ID", Drop: 2}, {Title: "NOTE", Drop: 3}},
+		Row: func(b *berthv1.Backup) []any {
+			kind := "full"
+			switch {
+			case b.GetBroken() != "":
+				kind = "broken: " + ui.OneLine(b.GetBroken())
+			case b.GetParent() != "":
+				kind = "incremental"
+			}
+			return []any{b.GetId(), ui.Ago(b.GetTime()), bytesize.Format(backupBytes(b)), kind, cli.Named(a, b.GetMachine()), ui.ShortID(b.GetVmId()), backupNote(b)}
+		},
+	}.Print(a, backups)
 }
 
 // backupNote marks a backup that only shares the name of the VM in question.
@@ -159,9 +158,8 @@ func (s Subject) BackupVerify(a *cli.App) *cobra.Command {
 			if err := f.Follow(c.Backups.VerifyBackup(ctx, ref)); err != nil {
 				return err
 			}
-			return a.Show(f.Backup, func() error {
+			return a.Show(f.Backup, func() {
 				storage.PrintVerified(a, f.Backup.GetId(), "VM "+cli.Named(a, f.Backup.GetMachine()), f.Backup.GetVmId(), f.Backup.GetTime())
-				return nil
 			})
 		})
 	s.registerRef(cmd, ref)
@@ -173,7 +171,6 @@ func (s Subject) BackupVerify(a *cli.App) *cobra.Command {
 func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var job string
-	var yes bool
 	ref := &berthv1.BackupRef{}
 	var cmd *cobra.Command
 	cmd = s.verb(a, "restore", "", "Restore a VM from a backup",
@@ -199,7 +196,7 @@ func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 			}
 			storage.WarnAllocDisks(ctx, a, c, ref.GetAllocId(), ref.GetTask(), "replaces")
 			a.Warn(restoreWarnings(ctx, c, ref))
-			if err := a.Confirm(yes, "Replace the disks of %s and its snapshots with the backup?", cli.Named(a, args[0])); err != nil {
+			if err := a.Confirm("Replace the disks of %s and its snapshots with the backup?", cli.Named(a, args[0])); err != nil {
 				return err
 			}
 			if a.VM != nil { // the verification of a volume reports no progress
@@ -215,18 +212,17 @@ func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(f.Backup, func() error {
+			return a.Show(f.Backup, func() {
 				if alloc, _, _ := storage.AllocAndJob(ctx, c, args[0]); alloc.Stopped() {
 					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", cli.Named(a, args[0]), f.Backup.GetId())
 				} else {
 					a.Printf("Restarted %s with the disks of backup %s.\n", cli.Named(a, args[0]), f.Backup.GetId())
 				}
-				return nil
 			})
 		})
 	s.registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	if s == ByAlloc {
 		cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
 		w.Register(cmd)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -159,9 +158,8 @@ func vmTemplateCreate(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, f.Images, func() error {
+			return cli.ShowList(a, f.Images, func() {
 				a.Suggestf(c.Namespace(), "Created template %s. Use it with: %s NAME -image %s\n", args[1], problem.Command("berth vm create"), args[1])
-				return nil
 			})
 		})
 	registerCopyFlags(cmd, from)
@@ -171,16 +169,14 @@ func vmTemplateCreate(a *cli.App) *cobra.Command {
 func vmTemplateList(a *cli.App) *cobra.Command {
 	return cli.List(a, "list", "List templates", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Image, error) {
 		return listTemplates(ctx, c, "")
-	}, func(list []*berthv1.Image) error {
-		if len(list) == 0 {
-			a.Suggestf(a.Client.Namespace(), "No templates found. Create one with: %s VM NAME\n", problem.Command("berth vm template create"))
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "TEMPLATE"}, ui.Column{Title: "SIZE"}, ui.Column{Title: "DISKS", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "OWNER", Drop: 1})
-		for _, i := range list {
-			t.Add(i.GetName(), formatVMSize(i.GetTemplate().GetCpus(), i.GetTemplate().GetMemoryMib(), 0), 1+len(i.GetExtraDisks()), ui.Ago(i.GetImportTime(), time.Now()), image.Owner(i))
-		}
-		return a.Table(t)
+	}, func(list []*berthv1.Image) {
+		cli.Table[*berthv1.Image]{
+			Empty:   a.Suggestion(a.Client.Namespace(), "No templates found. Create one with: %s VM NAME", problem.Command("berth vm template create")),
+			Columns: []ui.Column{{Title: "TEMPLATE"}, {Title: "SIZE"}, {Title: "DISKS", Right: true}, {Title: "CREATED", Drop: 2}, {Title: "OWNER", Drop: 1}},
+			Row: func(i *berthv1.Image) []any {
+				return []any{i.GetName(), formatVMSize(i.GetTemplate().GetCpus(), i.GetTemplate().GetMemoryMib(), 0), 1 + len(i.GetExtraDisks()), ui.Ago(i.GetImportTime()), image.Owner(i)}
+			},
+		}.Print(a, list)
 	})
 }
 

@@ -85,7 +85,7 @@ func completeVMs(a *cli.App) cobra.CompletionFunc {
 }
 
 // showResult is like Show, but a verb of `berth vm` prints the VM's current state in place of result.
-func showResult(ctx context.Context, a *cli.App, result proto.Message, text func() error) (err error) {
+func showResult(ctx context.Context, a *cli.App, result proto.Message, text func()) (err error) {
 	if a.VM != nil && a.Structured() {
 		if result, err = GetVM(ctx, a.Client, a.VM.GetName()); err != nil {
 			return err

@@ -33,14 +33,14 @@ func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
 
 func (s Subject) export(a *cli.App) *cobra.Command {
 	var imageName string
-	var private, yes bool
+	var private bool
 	req := &berthv1.ExportAllocRequest{}
 	cmd := s.verb(a, "export", "[FILE]", "Export a VM's disk to a file or to a cluster image",
 		"Takes a point-in-time copy while the VM keeps running. The format is set by -format or by the extension of FILE (.qcow2, .raw, .img or .ova). If FILE is -, the export is written to standard output. "+
 			"An OVA contains all disks, the UEFI variables and the TPM state, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference. "+image.OwnerHelp, &req.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			if s == byName && len(args) > 1 && imageName == "" {
-				if err := checkExportFile(a, req, args[1], yes); err != nil {
+				if err := checkExportFile(a, req, args[1]); err != nil {
 					return err
 				}
 			}
@@ -70,19 +70,19 @@ func (s Subject) export(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&imageName, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.Flags().BoolVar(&private, "private", false, image.PrivateHelp)
 	if s == byName {
-		cmd.Flags().BoolVar(&yes, "yes", false, "replace an existing file without asking")
+		cmd.Flags().BoolVar(&a.Yes, "yes", false, "replace an existing file without asking")
 	}
 	return a.WithOutput(cmd)
 }
 
 // checkExportFile checks the disk of the command's VM and the file, before anything is copied.
-func checkExportFile(a *cli.App, req *berthv1.ExportAllocRequest, file string, yes bool) error {
+func checkExportFile(a *cli.App, req *berthv1.ExportAllocRequest, file string) error {
 	if disks := exportCandidates(a.VM); len(disks) > 1 && req.GetDisk() == "" && exportFormat(req.GetFormat(), file) != "ova" {
 		return problem.New(problem.Invalid, "", "VM %s has several disks: %s", a.VM.GetName(), strings.Join(disks, ", ")).
 			WithRemedy("choose one with -disk, or export all of them to an .ova file")
 	}
 	_, missing := os.Stat(file)
-	return a.Confirm(yes || missing != nil || file == "-", "Replace the file %s?", file)
+	return a.ConfirmIf(missing == nil && file != "-", "Replace the file %s?", file)
 }
 
 // exportFormat returns the value of -format, or else the format that a file's extension implies.
@@ -143,12 +143,11 @@ func capture(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.Cap
 	if err := f.Follow(c.Backups.CaptureImages(ctx, req)); err != nil {
 		return err
 	}
-	return cli.ShowList(a, f.Images, func() error {
+	return cli.ShowList(a, f.Images, func() {
 		for _, i := range f.Images {
 			a.Printf("Created image %s from disk %s.\n", i.GetImage().Ref(), i.GetDisk())
 			image.NoteImageOwner(a, i.GetImage())
 		}
-		return nil
 	})
 }
 

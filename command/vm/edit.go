@@ -10,26 +10,20 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
-	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// vmEditFlags are the flags of a command that calls EditVM.
-type vmEditFlags struct {
-	vmWaitFlags
-	yes bool
-}
-
-func (f *vmEditFlags) register(a *cli.App, cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.yes, "yes", false, "do not ask for confirmation, as before a restart")
-	f.vmWaitFlags.register(a, cmd)
+// registerForEdit adds the flags of a command that calls editVM.
+func (w *vmWaitFlags) registerForEdit(a *cli.App, cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&a.Yes, "yes", false, "do not ask for confirmation, as before a restart")
+	w.register(a, cmd)
 }
 
 // vmEdit returns a command that edits a VM. build fills in the request from the arguments after the VM's name.
 func vmEdit(a *cli.App, use, short, long string, build func(q *berthv1.EditVMRequest, vm *berthv1.VMInfo, args []string) error) *cobra.Command {
-	var f vmEditFlags
+	var f vmWaitFlags
 	cmd := vmLeaf(a, use, short, long, func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, args []string) error {
 		q := &berthv1.EditVMRequest{}
 		if err := build(q, vm, args); err != nil {
@@ -37,12 +31,12 @@ func vmEdit(a *cli.App, use, short, long string, build func(q *berthv1.EditVMReq
 		}
 		return editVM(ctx, a, c, vm, q, &f)
 	})
-	f.register(a, cmd)
+	f.registerForEdit(a, cmd)
 	return cmd
 }
 
 // editVM prints the effects of an edit, asks before a restart or a removal, and waits until the edit is applied.
-func editVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInfo, q *berthv1.EditVMRequest, f *vmEditFlags) error {
+func editVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInfo, q *berthv1.EditVMRequest, f *vmWaitFlags) error {
 	q.Name, q.DryRun = vm.GetName(), true
 	plan, err := c.VMs.EditVM(ctx, q)
 	if err != nil {
@@ -65,14 +59,14 @@ func editVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInf
 	if plan.GetRestarts() {
 		effects = append(effects, "restart "+vm.GetName())
 	}
-	if err := a.Confirm(f.yes || len(effects) == 0, "%s?", cli.Capitalize(strings.Join(effects, ", and "))); err != nil {
+	if err := a.ConfirmIf(len(effects) > 0, "%s?", cli.Capitalize(strings.Join(effects, ", and "))); err != nil {
 		return err
 	}
-	q.DryRun, q.AllowRestart = false, plan.GetRestarts() || f.yes
+	q.DryRun, q.AllowRestart = false, plan.GetRestarts() || a.Yes
 	if _, err := c.VMs.EditVM(ctx, q); err != nil {
 		return err
 	}
-	return awaitVM(ctx, a, c, vm.GetName(), &f.vmWaitFlags, func(vm *berthv1.VMInfo) {
+	return awaitVM(ctx, a, c, vm.GetName(), f, func(vm *berthv1.VMInfo) {
 		a.Printf("%s VM %s.\n", map[bool]string{false: "Updated", true: "Updating"}[f.detach], vm.GetName())
 	})
 }
@@ -95,18 +89,11 @@ func vmResize(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// vmPartList returns a command that lists parts of a VM. none is printed in place of an empty table.
-func vmPartList[M proto.Message](a *cli.App, short, none string, parts func(*berthv1.VMInfo) []M, table func(*berthv1.VMInfo) *ui.Table) *cobra.Command {
-	cmd := vmLeaf(a, "list VM", short, "", func(_ context.Context, _ *client.Client, vm *berthv1.VMInfo, _ []string) error {
-		return cli.ShowList(a, parts(vm), func() error {
-			if len(parts(vm)) == 0 {
-				a.Printf("%s\n", none)
-				return nil
-			}
-			return a.Table(table(vm))
-		})
-	})
-	return a.WithOutput(cmd)
+// vmPartList returns a command that lists parts of a VM.
+func vmPartList[T any](a *cli.App, short string, parts func(*berthv1.VMInfo) []T, table cli.Table[T]) *cobra.Command {
+	return a.WithOutput(vmLeaf(a, "list VM", short, "", func(_ context.Context, _ *client.Client, vm *berthv1.VMInfo, _ []string) error {
+		return table.Show(a, parts(vm))
+	}))
 }
 
 func vmDisks(a *cli.App) *cobra.Command {
@@ -134,7 +121,7 @@ func vmDisks(a *cli.App) *cobra.Command {
 			q.RemoveDisks = args
 			return nil
 		})
-	return a.Group("disk", "Manage a VM's disks", "", vmPartList(a, "List a VM's disks", "The VM has no disks.", (*berthv1.VMInfo).GetDisks, vmDiskTable), add, grow, remove)
+	return a.Group("disk", "Manage a VM's disks", "", vmPartList(a, "List a VM's disks", (*berthv1.VMInfo).GetDisks, diskTable), add, grow, remove)
 }
 
 func vmNICs(a *cli.App) *cobra.Command {
@@ -160,7 +147,7 @@ func vmNICs(a *cli.App) *cobra.Command {
 			return nil
 		})
 	return a.Group("nic", "Manage a VM's network connections", "",
-		vmPartList(a, "List a VM's networks", "The VM is on no tenant network.", (*berthv1.VMInfo).GetNetworks, vmNICTable), add, remove, public)
+		vmPartList(a, "List a VM's networks", (*berthv1.VMInfo).GetNetworks, nicTable), add, remove, public)
 }
 
 func vmISO(a *cli.App) *cobra.Command {

@@ -55,7 +55,7 @@ func formatHardware(h *berthv1.VMHardware) string {
 }
 
 // printHardware prints the lines of a VM's status that describe its virtual hardware. task may be nil.
-func printHardware(field func(name string, values ...string), vm *berthv1.VMInfo, task *berthv1.Task) {
+func printHardware(field cli.Field, vm *berthv1.VMInfo, task *berthv1.Task) {
 	config := task.GetConfig().GetFields()
 	field("Hardware", formatHardware(vm.GetHardware()))
 	cpu := config["cpu"].GetStructValue().GetFields()

@@ -156,9 +156,7 @@ func importVMs(ctx context.Context, a *cli.App, f *vmImportFlags, args []string)
 	}
 	for _, x := range all {
 		if !a.Structured() && x.plan != nil && x.result != importExists {
-			if err := printImportPlan(a, x); err != nil {
-				return err
-			}
+			printImportPlan(a, x)
 		}
 	}
 	if !f.plan {

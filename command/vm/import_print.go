@@ -18,7 +18,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-func printImportPlan(a *cli.App, x *vmImport) error {
+func printImportPlan(a *cli.App, x *vmImport) {
 	p, vm := x.plan, x.plan.Source.VM
 	spec := p.Request.GetSpec()
 	a.Printf("%s  from %s (%s)\n", a.Paint(ui.Bold, ui.OneLine(p.Request.GetName())), ui.OneLine(x.location), p.Source.Format)
@@ -46,13 +46,12 @@ func printImportPlan(a *cli.App, x *vmImport) error {
 		from := vm.NICs[i]
 		nics.Add(from.Label, cmp.Or(from.MAC, "new"), n.Model, position(from.Boot), ui.OneLine(from.Network), ui.OneLine(cmp.Or(n.Network, "?")), strings.Join(n.Addresses, ", "))
 	}
-	for i, t := range []*ui.Table{disks, nics} {
-		if []int{len(vm.Disks), len(vm.NICs)}[i] == 0 {
-			continue
-		}
-		if err := a.Table(t); err != nil {
-			return err
-		}
+	if len(vm.Disks) > 0 {
+		a.Table(disks)
+		a.Printf("\n")
+	}
+	if len(vm.NICs) > 0 {
+		a.Table(nics)
 		a.Printf("\n")
 	}
 	a.Printf("Differences from the source:\n")
@@ -60,7 +59,6 @@ func printImportPlan(a *cli.App, x *vmImport) error {
 		a.Printf("  - %s\n", ui.OneLine(text))
 	}
 	a.Printf("\n")
-	return nil
 }
 
 func (x *vmImport) problems() []string {
@@ -100,8 +98,8 @@ func printImportReport(a *cli.App, f *vmImportFlags, all []*vmImport) error {
 		records = append(records, record)
 		t.Add(cmp.Or(record.GetFields()["name"].GetStringValue(), "-"), ui.Status(x.result), ui.Status(cmp.Or(x.vm.GetState(), "-")), ui.OneLine(x.location))
 	}
-	return cli.ShowList(a, records, func() error {
-		err := a.Table(t)
+	return cli.ShowList(a, records, func() {
+		a.Table(t)
 		for _, x := range all {
 			for _, text := range x.problems() {
 				if x.plan != nil {
@@ -110,7 +108,6 @@ func printImportReport(a *cli.App, f *vmImportFlags, all []*vmImport) error {
 				a.Printf("%s\n", ui.OneLine(text))
 			}
 		}
-		return err
 	})
 }
 

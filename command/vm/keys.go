@@ -47,25 +47,25 @@ func vmKeyAdd(a *cli.App) *cobra.Command {
 func vmKeyList(a *cli.App) *cobra.Command {
 	return cli.List(a, "list", "List saved SSH keys", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Resource, error) {
 		return cli.Resources(ctx, c, vmkind.SSHKey.Name)
-	}, func(keys []*berthv1.Resource) error {
-		if len(keys) == 0 {
-			a.Suggestf(a.Client.Namespace(), "No keys found. Save one with: %s NAME\n", problem.Command("berth vm key add"))
-			return nil
-		}
-		t := ui.NewTable(ui.Column{Title: "KEY"}, cli.NamespaceColumn, ui.Column{Title: "TYPE"}, ui.Column{Title: "COMMENT", Drop: 1, Shrink: 12})
-		for _, r := range keys {
+	}, func(keys []*berthv1.Resource) { PrintKeys(a, keys) })
+}
+
+// PrintKeys prints a table of ssh_key resources.
+func PrintKeys(a *cli.App, keys []*berthv1.Resource) {
+	cli.Table[*berthv1.Resource]{
+		Empty:   a.Suggestion(a.Client.Namespace(), "No keys found. Save one with: %s NAME", problem.Command("berth vm key add")),
+		Columns: []ui.Column{{Title: "KEY"}, cli.NamespaceColumn, {Title: "TYPE"}, {Title: "COMMENT", Drop: 1, Shrink: 12}},
+		Row: func(r *berthv1.Resource) []any {
 			row := vmkind.SSHKey.Row(r)
-			t.Add(r.GetName(), a.NamespaceCell(r.GetNamespace()), row[0], ui.OneLine(row[1]))
-		}
-		return a.Table(t)
-	})
+			return []any{r.GetName(), a.NamespaceCell(r.GetNamespace()), row[0], row[1]}
+		},
+	}.Print(a, keys)
 }
 
 func vmKeyDelete(a *cli.App) *cobra.Command {
-	var yes bool
 	cmd := a.Remote("delete NAME", "Delete a saved SSH key", "Also removes the key from the settings of VMs, after asking. To remove a key from a guest, use berth vm set-login -replace-keys.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := releaseKey(ctx, a, c, args[0], yes); err != nil {
+			if err := releaseKey(ctx, a, c, args[0]); err != nil {
 				return err
 			}
 			r, err := deleteKey(ctx, c, args[0])
@@ -74,12 +74,11 @@ func vmKeyDelete(a *cli.App) *cobra.Command {
 			}
 			return a.Report(r, "Deleted key %s.", args[0])
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return a.WithOutput(cmd)
+	return a.WithYes(a.WithOutput(cmd))
 }
 
 // releaseKey removes a key from the settings of the VMs that name it.
-func releaseKey(ctx context.Context, a *cli.App, c *client.Client, key string, yes bool) error {
+func releaseKey(ctx context.Context, a *cli.App, c *client.Client, key string) error {
 	vms, err := cli.Resources(ctx, c, vmkind.VM.Name)
 	vms = slices.DeleteFunc(vms, func(r *berthv1.Resource) bool {
 		return r.GetNamespace() != c.Namespace() || !slices.Contains(vmkind.VM.Spec(r).GetSshKeys(), key)
@@ -92,7 +91,7 @@ func releaseKey(ctx context.Context, a *cli.App, c *client.Client, key string, y
 		names = append(names, r.GetName())
 	}
 	a.Warn([]string{"the guests keep accepting the key until berth vm set-login -replace-keys removes it"})
-	if err := a.Confirm(yes, "Remove key %s from the settings of %s?", key, strings.Join(names, ", ")); err != nil {
+	if err := a.Confirm("Remove key %s from the settings of %s?", key, strings.Join(names, ", ")); err != nil {
 		return err
 	}
 	for _, r := range vms {

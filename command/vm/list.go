@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,25 +21,29 @@ func vmList(a *cli.App) *cobra.Command {
 	q := &berthv1.ListVMsRequest{}
 	cmd := cli.List(a, "list", "List VMs", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.VMInfo, error) {
 		return client.All(ctx, c.VMs.ListVMs, q, (*berthv1.ListVMsResponse).GetVms)
-	}, func(vms []*berthv1.VMInfo) error {
+	}, func(vms []*berthv1.VMInfo) {
 		if len(vms) == 0 && q.GetFilter()+q.GetSearch() != "" {
 			a.Printf("No VMs match.\n")
-			return nil
-		} else if len(vms) == 0 {
-			a.Suggestf(a.Client.Namespace(), "No VMs found. Create one with: %s NAME -image debian-13\n", problem.Command("berth vm create"))
-			return nil
+			return
 		}
-		t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 16}, cli.NamespaceColumn, ui.Column{Title: "STATE"}, ui.Column{Title: "SIZE", Drop: 2}, ui.Column{Title: "ADDRESS", Shrink: 15},
-			ui.Column{Title: "PUBLIC", Drop: 1}, ui.Column{Title: "HOST", Drop: 3}, ui.Column{Title: "BACKUP", Drop: 4}, ui.Column{Title: "REASON", Drop: 5, Shrink: 20})
-		for _, vm := range vms {
-			t.Add(vm.GetName(), a.NamespaceCell(vm.GetNamespace()), ui.Status(vm.GetState()), cmp.Or(vm.GetSize(), formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus())),
-				cmp.Or(cmp.Or(vm.GetAddresses()...), "-"), vm.GetPublicAddress(), vm.GetHost(), backupAge(vm), ui.OneLine(vm.GetReason()))
-		}
-		return a.Table(t)
+		PrintVMs(a, vms)
 	})
 	cli.RegisterFilter(cmd, &q.Filter, `state == "running"`)
 	cmd.Flags().StringVar(&q.Search, "search", "", "list only VMs with this `text` in their name, host, owner or addresses")
 	return cmd
+}
+
+// PrintVMs prints a table of VMs.
+func PrintVMs(a *cli.App, vms []*berthv1.VMInfo) {
+	cli.Table[*berthv1.VMInfo]{
+		Empty: a.Suggestion(a.Client.Namespace(), "No VMs found. Create one with: %s NAME -image debian-13", problem.Command("berth vm create")),
+		Columns: []ui.Column{{Title: "NAME", Shrink: 16}, cli.NamespaceColumn, {Title: "STATE"}, {Title: "SIZE", Drop: 2}, {Title: "ADDRESS", Shrink: 15},
+			{Title: "PUBLIC", Drop: 1}, {Title: "HOST", Drop: 3}, {Title: "BACKUP", Drop: 4}, {Title: "REASON", Drop: 5, Shrink: 20}},
+		Row: func(vm *berthv1.VMInfo) []any {
+			return []any{vm.GetName(), a.NamespaceCell(vm.GetNamespace()), ui.Status(vm.GetState()), cmp.Or(vm.GetSize(), formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus())),
+				cmp.Or(cmp.Or(vm.GetAddresses()...), "-"), vm.GetPublicAddress(), vm.GetHost(), backupAge(vm), vm.GetReason()}
+		},
+	}.Print(a, vms)
 }
 
 func formatVMSize(cpus uint32, memoryMiB uint64, gpus uint32) string {
@@ -54,11 +57,11 @@ func formatVMSize(cpus uint32, memoryMiB uint64, gpus uint32) string {
 func backupAge(vm *berthv1.VMInfo) string {
 	switch {
 	case vm.GetBackupError() != "" && vm.GetBackupTime() != nil:
-		return ui.Ago(vm.GetBackupTime(), time.Now()) + ", then failed"
+		return ui.Ago(vm.GetBackupTime()) + ", then failed"
 	case vm.GetBackupError() != "":
 		return "failed"
 	case vm.GetBackupTime() != nil:
-		return ui.Ago(vm.GetBackupTime(), time.Now())
+		return ui.Ago(vm.GetBackupTime())
 	case vm.GetBackup().GetSchedule() != "":
 		return "none yet"
 	}
@@ -68,18 +71,14 @@ func backupAge(vm *berthv1.VMInfo) string {
 func vmStatus(a *cli.App) *cobra.Command {
 	cmd := vmLeaf(a, "status VM", "Show a VM's state, disks, networks and recent events", "For a VM without a host, also shows why none can take it.",
 		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
-			return a.Show(vm, func() error { return printVM(ctx, a, c, vm) })
+			return a.Show(vm, func() { printVM(ctx, a, c, vm) })
 		})
 	return a.WithOutput(cmd)
 }
 
-func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInfo) error {
+func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMInfo) {
 	a.Printf("%s  %s\n", a.Paint(ui.Bold, vm.GetName()), a.Status(vm.GetState()))
-	field := func(name string, values ...string) {
-		if text := strings.Join(values, ", "); text != "" {
-			a.Printf("%-10s %s\n", name, ui.OneLine(text))
-		}
-	}
+	field := a.Fields(10)
 	field("Reason", vm.GetReason())
 	field("Size", strings.TrimPrefix(vm.GetSize()+": "+formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus()), ": "))
 	field("Image", vm.GetImage())
@@ -101,7 +100,7 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 		field("Job", vm.GetJob())
 	}
 	if vm.GetStartTime() != nil {
-		field("Started", ui.Ago(vm.GetStartTime(), time.Now()))
+		field("Started", ui.Ago(vm.GetStartTime()))
 	}
 	if vm.GetProtected() {
 		field("Protected", "yes")
@@ -113,26 +112,22 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 	if vm.GetState() == berthv1.VMWaiting {
 		explainBlocked(ctx, a, c, vm.GetNamespace(), vm.GetJob(), vm.GetGroup(), 0, false)
 	}
+	diskTable.Section(a, vm.GetDisks())
+	nicTable.Section(a, vm.GetNetworks())
 	const shownEvents = 5
-	events, all := ui.NewTable(ui.Column{Title: "TIME"}, ui.Column{Title: "EVENT"}, ui.Column{Title: "DETAILS", Drop: 1, Shrink: 20}), vmTask(ctx, c, vm).GetEvents()
-	for _, e := range all[max(0, len(all)-shownEvents):] {
-		events.Add(ui.Ago(e.GetTime(), time.Now()), e.GetType(), ui.OneLine(e.GetMessage()))
-	}
-	for i, t := range []*ui.Table{vmDiskTable(vm), vmNICTable(vm), events} {
-		if []int{len(vm.GetDisks()), len(vm.GetNetworks()), len(all)}[i] == 0 {
-			continue
-		}
-		a.Printf("\n")
-		if err := a.Table(t); err != nil {
-			return err
-		}
-	}
-	return nil
+	events := vmTask(ctx, c, vm).GetEvents()
+	cli.Table[*berthv1.TaskEvent]{
+		Columns: []ui.Column{{Title: "TIME"}, {Title: "EVENT"}, {Title: "DETAILS", Drop: 1, Shrink: 20}},
+		Row: func(e *berthv1.TaskEvent) []any {
+			return []any{ui.Ago(e.GetTime()), e.GetType(), e.GetMessage()}
+		},
+	}.Section(a, events[max(0, len(events)-shownEvents):])
 }
 
-func vmDiskTable(vm *berthv1.VMInfo) *ui.Table {
-	t := ui.NewTable(ui.Column{Title: "DISK"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "STORAGE"}, ui.Column{Title: "VOLUME", Drop: 2}, ui.Column{Title: "BUS", Drop: 3}, ui.Column{Title: "NOTES", Drop: 1})
-	for _, d := range vm.GetDisks() {
+var diskTable = cli.Table[*berthv1.VMDiskInfo]{
+	Empty:   "The VM has no disks.",
+	Columns: []ui.Column{{Title: "DISK"}, {Title: "SIZE", Right: true}, {Title: "STORAGE"}, {Title: "VOLUME", Drop: 2}, {Title: "BUS", Drop: 3}, {Title: "NOTES", Drop: 1}},
+	Row: func(d *berthv1.VMDiskInfo) []any {
 		size, notes := "-", []string{}
 		if d.GetSizeMib() > 0 {
 			size = ui.MiB(d.GetSizeMib())
@@ -147,34 +142,39 @@ func vmDiskTable(vm *berthv1.VMInfo) *ui.Table {
 		if d.GetVolume() != "" && d.GetPool() == "" { // not created yet
 			storage = "-"
 		}
-		t.Add(d.GetName(), size, storage, d.GetVolume(), d.GetBus(), strings.Join(notes, ", "))
-	}
-	return t
+		return []any{d.GetName(), size, storage, d.GetVolume(), d.GetBus(), strings.Join(notes, ", ")}
+	},
 }
 
-func vmNICTable(vm *berthv1.VMInfo) *ui.Table {
-	t := ui.NewTable(ui.Column{Title: "NETWORK"}, ui.Column{Title: "ADDRESSES"}, ui.Column{Title: "MAC", Drop: 2}, ui.Column{Title: "SECURITY GROUPS", Drop: 1})
-	for _, n := range vm.GetNetworks() {
-		t.Add(n.GetName(), strings.Join(n.GetAddresses(), ", "), n.GetMac(), strings.Join(n.GetSecurityGroups(), ", "))
-	}
-	return t
+var nicTable = cli.Table[*berthv1.VMNetworkInfo]{
+	Empty:   "The VM is on no tenant network.",
+	Columns: []ui.Column{{Title: "NETWORK"}, {Title: "ADDRESSES"}, {Title: "MAC", Drop: 2}, {Title: "SECURITY GROUPS", Drop: 1}},
+	Row: func(n *berthv1.VMNetworkInfo) []any {
+		return []any{n.GetName(), strings.Join(n.GetAddresses(), ", "), n.GetMac(), strings.Join(n.GetSecurityGroups(), ", ")}
+	},
+}
+
+var sizeTable = cli.Table[*berthv1.NamedVMSize]{
+	Columns: []ui.Column{{Title: "SIZE"}, {Title: "RESOURCES"}, {Title: "GPU MODEL", Drop: 2}, {Title: "DESCRIPTION", Drop: 1, Shrink: 12}},
+	Row: func(named *berthv1.NamedVMSize) []any {
+		s := named.GetSize()
+		return []any{named.GetName(), formatVMSize(s.GetCpus(), s.GetMemoryMib(), s.GetGpus()), s.GetGpuModel(), s.GetDescription()}
+	},
 }
 
 func vmSizes(a *cli.App) *cobra.Command {
-	list := a.Remote("list", "List the sizes that VMs can have", "", func(ctx context.Context, c *client.Client, _ []string) error {
+	list := cli.List(a, "list", "List the sizes that VMs can have", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.NamedVMSize, error) {
 		r, err := c.VMs.ListVMSizes(ctx, &berthv1.ListVMSizesRequest{})
-		if err != nil {
-			return err
-		}
-		return cli.ShowList(a, r.GetSizes(), func() error {
-			t := ui.NewTable(ui.Column{Title: "SIZE"}, ui.Column{Title: "RESOURCES"}, ui.Column{Title: "GPU MODEL", Drop: 2}, ui.Column{Title: "DESCRIPTION", Drop: 1, Shrink: 12})
-			for _, named := range r.GetSizes() {
-				s := named.GetSize()
-				t.Add(named.GetName(), formatVMSize(s.GetCpus(), s.GetMemoryMib(), s.GetGpus()), s.GetGpuModel(), ui.OneLine(s.GetDescription()))
-			}
-			return a.Table(t)
-		})
-	})
-	a.WithOutput(list)
+		return r.GetSizes(), err
+	}, sizeTable.Printer(a))
 	return a.Group("size", "Show named VM sizes", "An operator adds or redefines a size with a vm_size resource.", list)
+}
+
+// PrintSizes prints a table of vm_size resources.
+func PrintSizes(a *cli.App, resources []*berthv1.Resource) {
+	var sizes []*berthv1.NamedVMSize
+	for _, r := range resources {
+		sizes = append(sizes, &berthv1.NamedVMSize{Name: r.GetName(), Size: vmkind.VMSize.Spec(r)})
+	}
+	sizeTable.Print(a, sizes)
 }

@@ -19,7 +19,7 @@ import (
 )
 
 func (s Subject) migrate(a *cli.App) *cobra.Command {
-	var detach, yes bool
+	var detach bool
 	req := &berthv1.MigrateAllocRequest{}
 	cmd := s.verb(a, "migrate", "", "Move a VM to another node, live if it is running",
 		s.pick("If no node has capacity, the VM is not moved. After any failure before the switchover, the VM keeps running on its current node. "+
@@ -34,7 +34,7 @@ func (s Subject) migrate(a *cli.App) *cobra.Command {
 			req.AllocId = args[0]
 			r, err := c.Allocs.MigrateAlloc(ctx, req)
 			if err != nil && problem.From(err).Field == "anew" {
-				if err = a.Confirm(yes, "%s has snapshots on its own disks, and cannot migrate live. Shut it down, move it with them, and start it again?", cli.Named(a, args[0])); err != nil {
+				if err = a.Confirm("%s has snapshots on its own disks, and cannot migrate live. Shut it down, move it with them, and start it again?", cli.Named(a, args[0])); err != nil {
 					return err
 				}
 				a.Note("The VM restarts, because its snapshots cannot migrate live.")
@@ -56,11 +56,11 @@ func (s Subject) migrate(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			return showResult(ctx, a, result, func() error { return nil })
+			return showResult(ctx, a, result, func() {})
 		})
 	cmd.Flags().StringVar(&req.NodeId, "node", "", "destination `node` (default: the best fit)")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the migration to finish")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
+	cmd.Flags().BoolVar(&a.Yes, "yes", false, "do not ask before restarting a VM whose snapshots cannot migrate live")
 	return a.WithOutput(cmd)
 }
 

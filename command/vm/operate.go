@@ -69,7 +69,7 @@ func exportCandidates(vm *berthv1.VMInfo) []string {
 }
 
 func vmDelete(a *cli.App) *cobra.Command {
-	var yes, detach, force bool
+	var detach, force bool
 	cmd := vmLeaf(a, "delete VM", "Delete a VM",
 		"Moves the VM's disks to the recycle bin with their snapshots, and releases its addresses. Attached volumes and backups remain. The VM of a job is deleted with its job.",
 		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
@@ -77,7 +77,7 @@ func vmDelete(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Confirm(yes, "Delete %s?", deletedWith(vm)); err != nil {
+			if err := a.Confirm("Delete %s?", deletedWith(vm)); err != nil {
 				return err
 			}
 			if force && vm.GetAllocId() != "" && !vm.GetProtected() && vm.GetState() != berthv1.VMUnknown { // a protected VM is refused below
@@ -98,7 +98,7 @@ func vmDelete(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			return a.Show(vm, func() error {
+			return a.Show(vm, func() {
 				undo := ""
 				if vm.GetKind() == "job" {
 					undo = " To get the disks back, run: " + a.Qualify(vm.GetNamespace(), "berth recycle list")
@@ -109,10 +109,9 @@ func vmDelete(a *cli.App) *cobra.Command {
 				for _, line := range remaining {
 					a.Printf("%s\n", line)
 				}
-				return nil
 			})
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.Flags().BoolVar(&force, "force", false, "cut the power first, instead of waiting for the guest to shut down; it loses unsaved data")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the VM")
 	return a.WithOutput(cmd)

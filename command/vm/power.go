@@ -73,13 +73,12 @@ func orderPower(ctx context.Context, a *cli.App, c *client.Client, p powerVerb, 
 	if err != nil {
 		return err
 	}
-	return showResult(ctx, a, alloc, func() error {
+	return showResult(ctx, a, alloc, func() {
 		at := "on " + cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId())
 		if a.VM == nil {
 			at = ui.ShortID(alloc.GetId()) + " " + at
 		}
 		a.Printf("%s %s (%s).\n", verb, cli.Named(a, alloc.Name()), at)
-		return nil
 	})
 }
 

@@ -3,7 +3,6 @@ package vm
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -48,39 +47,37 @@ func (s Subject) snapshotList(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.ShowList(a, r.GetSnapshots(), func() error { return printSnapshots(a, r.GetSnapshots()) })
+		return cli.ShowList(a, r.GetSnapshots(), func() { printSnapshots(a, r.GetSnapshots()) })
 	})
 	return a.WithOutput(cmd)
 }
 
-func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) error {
-	if len(snapshots) == 0 {
-		a.Printf("No snapshots found. Create one with: %s NAME\n", hint(a, "snapshot create", "ALLOC"))
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
-	for _, s := range snapshots {
-		content := "disks"
-		if n := len(s.GetVolumes()); n > 0 {
-			content += fmt.Sprintf(" (volumes: %d)", n)
-		}
-		if s.GetMemory() {
-			content += ", memory"
-		}
-		if s.GetConsistent() {
-			content += ", consistent"
-		}
-		if s.GetObstacle() != "" {
-			a.Warn([]string{"cannot revert to snapshot " + s.GetName() + ": " + s.GetObstacle()})
-		}
-		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), bytesize.Format(s.GetBytes()), content, ui.OneLine(s.GetDescription()))
-	}
-	return a.Table(t)
+func printSnapshots(a *cli.App, snapshots []*berthv1.AllocSnapshot) {
+	cli.Table[*berthv1.AllocSnapshot]{
+		Empty:   fmt.Sprintf("No snapshots found. Create one with: %s NAME", hint(a, "snapshot create", "ALLOC")),
+		Columns: []ui.Column{{Title: "SNAPSHOT"}, {Title: "CREATED"}, {Title: "SIZE", Right: true}, {Title: "CONTENT", Drop: 2}, {Title: "DESCRIPTION", Shrink: 8, Drop: 1}},
+		Row: func(s *berthv1.AllocSnapshot) []any {
+			content := "disks"
+			if n := len(s.GetVolumes()); n > 0 {
+				content += fmt.Sprintf(" (volumes: %d)", n)
+			}
+			if s.GetMemory() {
+				content += ", memory"
+			}
+			if s.GetConsistent() {
+				content += ", consistent"
+			}
+			if s.GetObstacle() != "" {
+				a.Warn([]string{"cannot revert to snapshot " + s.GetName() + ": " + s.GetObstacle()})
+			}
+			return []any{s.GetName(), ui.Ago(s.GetTime()), bytesize.Format(s.GetBytes()), content, s.GetDescription()}
+		},
+	}.Print(a, snapshots)
 }
 
 func (s Subject) snapshotRevert(a *cli.App) *cobra.Command {
 	var task string
-	var yes, disksOnly bool
+	var disksOnly bool
 	cmd := s.verb(a, "revert", "NAME", "Revert a VM to a snapshot",
 		"Discards all data written since the snapshot. The VM resumes if the snapshot includes memory, and reboots otherwise. "+
 			"A stopped VM stays off. A VM of the kind vm returns to the snapshot's size, disks, networks and firmware, and disks that were added since go to the recycle bin. "+
@@ -91,7 +88,7 @@ func (s Subject) snapshotRevert(a *cli.App) *cobra.Command {
 				return err
 			}
 			storage.WarnRevert(ctx, a, c, args[0], task, args[1], disksOnly)
-			if err := a.Confirm(yes, "Discard all data that %s has written since snapshot %s?", cli.Named(a, args[0]), args[1]); err != nil {
+			if err := a.Confirm("Discard all data that %s has written since snapshot %s?", cli.Named(a, args[0]), args[1]); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(ctx, storage.VolumeTimeout) // some pools copy each volume
@@ -105,8 +102,7 @@ func (s Subject) snapshotRevert(a *cli.App) *cobra.Command {
 			return report(ctx, a, "Reverted %s to snapshot %s.", cli.Named(a, args[0]), args[1])
 		})
 	cmd.Flags().BoolVar(&disksOnly, "disks-only", false, "keep the VM's settings, and boot from the snapshot's disks even if the snapshot includes memory")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }
 
 func (s Subject) snapshotDelete(a *cli.App) *cobra.Command {

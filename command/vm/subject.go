@@ -69,8 +69,7 @@ func (s Subject) printsVM(a *cli.App, cmd *cobra.Command) *cobra.Command {
 
 // report prints a line, or the VM's current state if the output is structured.
 func report(ctx context.Context, a *cli.App, format string, args ...any) error {
-	return showResult(ctx, a, nil, func() error {
+	return showResult(ctx, a, nil, func() {
 		a.Printf(format+"\n", args...)
-		return nil
 	})
 }

@@ -101,7 +101,7 @@ func awaitVM(ctx context.Context, a *cli.App, c *client.Client, name string, w *
 	if err != nil {
 		return err
 	}
-	return a.Show(s.last, func() error { text(s.last); return nil })
+	return a.Show(s.last, func() { text(s.last) })
 }
 
 // vmWatcher follows a VM that is being created or changed.

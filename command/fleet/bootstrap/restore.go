@@ -61,7 +61,8 @@ func initFromBackup(ctx context.Context, a *cli.App, host *enroll.Host, f *initF
 	}
 	printNextStep(a, host, false)
 	a.Printf("\nKeep the previous servers stopped. Agents reconnect if agent.servers includes this server, once you have confirmed their nodes.\n")
-	return operator.PrintUnconfirmed(a, unconfirmed)
+	operator.PrintUnconfirmed(a, unconfirmed)
+	return nil
 }
 
 // restoreWrapping drops the backup's key service, or tests it before anything is written.

@@ -15,7 +15,7 @@ import (
 func (a *app) caStatus() *cobra.Command {
 	return cli.Query(a.App, "status", "Show the CA and the progress of its rotation", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.CAStatus, error) {
 		return c.Cluster.GetCA(ctx, &berthv1.GetCARequest{})
-	}, func(ca *berthv1.CAStatus) error {
+	}, func(ca *berthv1.CAStatus) {
 		a.Printf("Fingerprint  %s\nExpires      %s\n", ca.GetFingerprint(), formatExpiry(ca.GetExpireTime()))
 		for _, s := range ca.GetRevokedServers() {
 			a.Printf("Revoked      server %s (%s)\n", s.GetName(), ui.ShortID(s.GetId()))
@@ -25,7 +25,6 @@ func (a *app) caStatus() *cobra.Command {
 		} else if ca.GetRotating() {
 			a.Printf("Rotation     all nodes have renewed; finish with: berth cluster ca rotate -finish\n")
 		}
-		return nil
 	})
 }
 

@@ -39,11 +39,10 @@ func certStatus(cert *berthv1.NodeCertificate) string {
 }
 
 func (a *app) certRevoke() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("revoke NODE", "Revoke a node's certificate",
 		"Disconnects the node immediately. The node goes down and its allocations are handled as after any node failure.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := a.Confirm(yes, "Revoke the certificate of node %s and disconnect it?", args[0]); err != nil {
+			if err := a.Confirm("Revoke the certificate of node %s and disconnect it?", args[0]); err != nil {
 				return err
 			}
 			cert, err := c.Cluster.RevokeCertificate(ctx, &berthv1.RevokeCertificateRequest{Node: args[0]})
@@ -53,6 +52,5 @@ func (a *app) certRevoke() *cobra.Command {
 			a.Printf("Revoked the certificate of node %s.\n", cert.GetNodeName())
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

@@ -8,9 +8,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -69,28 +66,10 @@ func (a *app) runCheck(ctx context.Context, c *client.Client, spec *berthv1.Clus
 	return err
 }
 
-// watchCheck calls done with each version of a check, and returns NotFound once it is gone. It outlasts elections.
-func (a *app) watchCheck(ctx context.Context, c *client.Client, name string, done func(*berthv1.Resource) bool) error {
-	seen, reachable := false, true
-	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.ClusterCheck.Name, Name: name, Index: index, Wait: wait}, grpc.Header(&header))
-		if seen && (problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)) && ctx.Err() == nil {
-			if reachable {
-				a.Note("Warning: %s; retrying.", ui.OneLine(problem.From(err).Reason))
-			}
-			reachable = false
-			return index, false, nil
-		}
-		seen, reachable = true, true
-		return client.FreshnessOf(header).Index, err != nil || done(r), err
-	})
-}
-
 func (a *app) followCheck(ctx context.Context, c *client.Client, name string) error {
 	var stored *berthv1.Resource
 	shown := ""
-	err := a.watchCheck(ctx, c, name, func(r *berthv1.Resource) bool {
+	err := a.WatchResource(ctx, c, fleetkind.ClusterCheck.Name, name, func(r *berthv1.Resource) bool {
 		report := fleetkind.CheckStatus(r)
 		if step := report.GetMessage(); step != shown && step != "" && report.GetEndTime() == nil {
 			shown = step
@@ -108,7 +87,7 @@ func (a *app) followCheck(ctx context.Context, c *client.Client, name string) er
 	case report.GetEndTime() == nil:
 		return problem.New(problem.Internal, "", "cluster check %s has stopped: %s", name, stored.GetStatus().GetReason())
 	}
-	if err := a.Show(report, func() error { return a.printReport(name, report) }); err != nil {
+	if err := a.Show(report, func() { a.printReport(name, report) }); err != nil {
 		return err
 	}
 	if reason := stored.GetStatus().GetReason(); reason != "" {
@@ -126,7 +105,7 @@ func (a *app) cancelCheck(ctx context.Context, c *client.Client, name string) er
 	a.Note("Cancelling the check, and deleting its jobs and volumes...")
 	_, err := c.Resources.DeleteResource(ctx, &berthv1.DeleteResourceRequest{Kind: fleetkind.ClusterCheck.Name, Name: name})
 	if err == nil {
-		err = a.watchCheck(ctx, c, name, func(*berthv1.Resource) bool { return false })
+		err = a.WatchResource(ctx, c, fleetkind.ClusterCheck.Name, name, func(*berthv1.Resource) bool { return false })
 	}
 	if !problem.Is(err, problem.NotFound) {
 		a.Note("The leader cleans up without this command. To see how far it is, run: berth describe cluster_check %s", name)

@@ -23,15 +23,13 @@ var outcomes = []berthv1.CheckResult_Outcome{
 	berthv1.CheckResult_ok, berthv1.CheckResult_slow, berthv1.CheckResult_failed, berthv1.CheckResult_unknown, berthv1.CheckResult_skipped,
 }
 
-func (a *app) printReport(name string, report *berthv1.ClusterCheckStatus) error {
+func (a *app) printReport(name string, report *berthv1.ClusterCheckStatus) {
 	if len(report.GetRows()) > 0 {
 		table := countsTable(report)
 		if report.GetHosts() <= maxHostColumns && report.GetOmitted() == 0 {
 			table = hostsTable(report)
 		}
-		if err := a.Table(table); err != nil {
-			return err
-		}
+		a.Table(table)
 		a.Printf("\n")
 	}
 	var again []string
@@ -56,7 +54,6 @@ func (a *app) printReport(name string, report *berthv1.ClusterCheckStatus) error
 	case len(again) <= maxNamed:
 		a.Printf("After the repair, run: berth cluster check -node %s\n", ui.OneLine(strings.Join(again, ",")))
 	}
-	return nil
 }
 
 func hostsTable(report *berthv1.ClusterCheckStatus) *ui.Table {

@@ -49,10 +49,9 @@ func (a *app) serverJoin() *cobra.Command {
 }
 
 func (a *app) serverLeave() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("leave", "Permanently remove the server at -addr from the cluster", "The server transfers leadership, leaves the Raft configuration and exits. Agents reconnect to the other servers.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
-			if err := a.Confirm(yes, "Permanently remove this server from the cluster?"); err != nil {
+			if err := a.Confirm("Permanently remove this server from the cluster?"); err != nil {
 				return err
 			}
 			if _, err := c.Status.LeaveServer(ctx, &berthv1.LeaveServerRequest{}); err != nil {
@@ -61,17 +60,15 @@ func (a *app) serverLeave() *cobra.Command {
 			a.Printf("The server has left the cluster.\n")
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }
 
 func (a *app) serverForget() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("forget SERVER", "Remove a dead server from the cluster",
 		"Removes the server from the Raft configuration and from the list of members, so that key rotations, maintenance and remediation no longer wait for it. "+
 			"The server can still return; to prevent that, use `berth server revoke`. SERVER is a name, an ID or a unique ID prefix.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := a.Confirm(yes, "Remove the dead server %s from the cluster?", args[0]); err != nil {
+			if err := a.Confirm("Remove the dead server %s from the cluster?", args[0]); err != nil {
 				return err
 			}
 			server, err := c.Cluster.ForgetServer(ctx, &berthv1.ForgetServerRequest{Server: args[0]})
@@ -81,18 +78,17 @@ func (a *app) serverForget() *cobra.Command {
 			a.Printf("Removed server %s.\n", cmp.Or(server.GetName(), server.GetId()))
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = a.CompletePeers
 	return cmd
 }
 
 func (a *app) serverRevoke() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("revoke SERVER", "Expel a server and replace the keys that it holds",
 		"Removes the server, even if it is running, refuses its connections, and rotates the cluster secret like `berth cluster secret rotate`. "+
 			"SERVER is a name, an ID or a unique ID prefix.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := a.Confirm(yes, "Permanently revoke server %s and rotate the cluster secret?", args[0]); err != nil {
+			if err := a.Confirm("Permanently revoke server %s and rotate the cluster secret?", args[0]); err != nil {
 				return err
 			}
 			r, err := c.Cluster.RevokeServer(ctx, &berthv1.RevokeServerRequest{Server: args[0]})
@@ -108,7 +104,7 @@ func (a *app) serverRevoke() *cobra.Command {
 			a.printRotatedSecret()
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = a.CompletePeers
 	return cmd
 }

@@ -21,10 +21,9 @@ func (a *app) joinTokenCreate() *cobra.Command {
 		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.CreateJoinTokenResponse, error) {
 			req.Ttl = durationpb.New(ttl)
 			return c.Cluster.CreateJoinToken(ctx, req)
-		}, func(r *berthv1.CreateJoinTokenResponse) error {
+		}, func(r *berthv1.CreateJoinTokenResponse) {
 			a.Note("Run `berth cluster join TOKEN` on the %s before %s, with this token:", r.GetToken().GetRole(), formatExpiry(r.GetToken().GetExpireTime()))
 			a.Printf("%s\n", r.GetSecret())
-			return nil
 		})
 	cmd.Flags().StringVar(&req.Role, "role", "agent", "`role` of the joining host: agent or server")
 	cmd.Flags().DurationVar(&ttl, "ttl", 0, "`duration` until the token expires (default 24h for agents, 1h for servers)")

@@ -19,9 +19,9 @@ import (
 
 // options are the arguments of the command.
 type options struct {
-	features    []distro.Feature
-	roles       distro.Role
-	yes, dryRun bool
+	features []distro.Feature
+	roles    distro.Role
+	dryRun   bool
 }
 
 // Commands returns the group `berth host`.
@@ -52,7 +52,7 @@ func Commands(a *cli.App) *cobra.Command {
 	cmd.ValidArgsFunction = cobra.FixedCompletions(names, cobra.ShellCompDirectiveNoFileComp)
 	cmd.Flags().StringVar(&role, "role", "", "prepare for only one `role`: server or agent (default: both)")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "show the changes, but make none")
-	cmd.Flags().BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	return a.Group("host", "", "To check the host afterwards, run `berth doctor`.", cmd)
 }
 
@@ -99,7 +99,7 @@ func setUp(ctx context.Context, a *cli.App, h *host, o options) error {
 	if h.uid != 0 {
 		return problem.New(problem.Invalid, "", "changing the host needs root").WithRemedy("run the command with sudo")
 	}
-	if err := a.Confirm(o.yes, "Make these changes?"); err != nil {
+	if err := a.Confirm("Make these changes?"); err != nil {
 		return err
 	}
 	for _, s := range p.steps {

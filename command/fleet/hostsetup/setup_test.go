@@ -61,14 +61,20 @@ func (f fixture) read(file string) string {
 }
 
 // setup returns the output, followed by the error.
-func (f fixture) setup(o options, args ...string) string {
+// flags are those of the command.
+type flags struct {
+	options
+	yes bool
+}
+
+func (f fixture) setup(o flags, args ...string) string {
 	var out bytes.Buffer
 	f.log = &out
 	o.features, _ = parseFeatures(args)
 	if o.roles == 0 {
 		o.roles = distro.Agent | distro.Server
 	}
-	if err := setUp(f.Context(), &cli.App{Streams: cli.Streams{Out: &out, Err: &out}}, f.host, o); err != nil {
+	if err := setUp(f.Context(), &cli.App{Streams: cli.Streams{Out: &out, Err: &out}, Yes: o.yes}, f.host, o.options); err != nil {
 		out.WriteString("error: " + err.Error())
 	}
 	return out.String()
@@ -84,12 +90,12 @@ func (f fixture) want(text string, parts ...string) {
 	}
 }
 
-var confirmed = options{yes: true}
+var confirmed = flags{yes: true}
 
 func TestNothingChangesWithoutConsent(t *testing.T) {
 	f := newFixture(t, distro.Debian, 0)
-	f.want(f.setup(options{dryRun: true, yes: true}), "qemu-system-x86", "disable haproxy.service", "max_user_instances = 8192", "!error")
-	f.want(f.setup(options{}), "haproxy", "add -yes")
+	f.want(f.setup(flags{options: options{dryRun: true}, yes: true}), "qemu-system-x86", "disable haproxy.service", "max_user_instances = 8192", "!error")
+	f.want(f.setup(flags{}), "haproxy", "add -yes")
 	f.uid = 1000
 	f.want(f.setup(confirmed), "needs root")
 	if f.exists("calls") || f.exists("etc") || f.read(inotify) != "128\n" {
@@ -106,7 +112,7 @@ func TestDebianIsRepeatable(t *testing.T) {
 	f.want(f.setup(confirmed, "containers,load-balancers"), "Made the changes", "!error", "!qemu")
 	f.want(f.read("calls"), "--no-remove", "containerd runc tini", "enable --now containerd.service")
 	before := f.read("calls")
-	f.want(f.setup(options{}, "containers"), "Nothing to change", "!error")
+	f.want(f.setup(flags{}, "containers"), "Nothing to change", "!error")
 	if after := f.read("calls"); after != before || f.read(inotify) != "8192" {
 		t.Errorf("inotify limit %s, calls:\n%s", f.read(inotify), after)
 	}
@@ -141,30 +147,30 @@ func TestImageLeavesTheKernelAlone(t *testing.T) {
 	_ = os.RemoveAll(f.path("run"))
 	f.want(f.setup(confirmed), "!error")
 	f.want(f.read("calls")+f.read(sysctlFile)+f.read(inotify), "!systemctl", "= 8192\n128\n")
-	f.want(f.setup(options{}), "Nothing to change")
+	f.want(f.setup(flags{}), "Nothing to change")
 }
 
 func TestRoles(t *testing.T) {
 	f := newFixture(t, distro.Debian, 0)
-	f.want(f.setup(options{dryRun: true, roles: distro.Server}), "ovn-central", "debian-archive-keyring", "!ovn-host", "!qemu", "!sysctl")
-	f.want(f.setup(options{dryRun: true, roles: distro.Agent}), "!ovn-central", "ovn-host")
+	f.want(f.setup(flags{options: options{dryRun: true, roles: distro.Server}}), "ovn-central", "debian-archive-keyring", "!ovn-host", "!qemu", "!sysctl")
+	f.want(f.setup(flags{options: options{dryRun: true, roles: distro.Agent}}), "!ovn-central", "ovn-host")
 }
 
 func TestCephDaemonsAreNoDefault(t *testing.T) {
 	f := newFixture(t, distro.Debian, 0)
-	f.want(f.setup(options{dryRun: true}), "ceph-fuse", "!ceph-osd", "!ceph-mds")
-	f.want(f.setup(options{dryRun: true}, "ceph"), "ceph-fuse", "ceph-osd", "ceph-mds", "radosgw", "!haproxy")
+	f.want(f.setup(flags{options: options{dryRun: true}}), "ceph-fuse", "!ceph-osd", "!ceph-mds")
+	f.want(f.setup(flags{options: options{dryRun: true}}, "ceph"), "ceph-fuse", "ceph-osd", "ceph-mds", "radosgw", "!haproxy")
 }
 
 func TestUbuntuConfinesSWTPM(t *testing.T) {
 	f := newFixture(t, distro.Ubuntu, 0)
-	f.want(f.setup(options{dryRun: true}, "vms"), swtpmLocal, "universe")
+	f.want(f.setup(flags{options: options{dryRun: true}}, "vms"), swtpmLocal, "universe")
 	f.write(swtpmProfile, "")
 	f.write(swtpmLocal, "/srv/** r,")
 	f.write("sys/kernel/security/apparmor/profiles", "")
 	f.want(f.setup(confirmed, "vms"), "!error")
 	f.want(f.read(swtpmLocal)+f.read("calls"), "/srv/** r,\n", swtpmRules[1], "apparmor_parser -r")
-	f.want(f.setup(options{}, "vms"), "Nothing to change")
+	f.want(f.setup(flags{}, "vms"), "Nothing to change")
 
 	packaged, err := os.ReadFile("../../../packaging/apparmor/usr.bin.swtpm")
 	rules := slices.DeleteFunc(strings.Split(string(packaged), "\n"), func(line string) bool { return !strings.HasPrefix(line, "/") })
@@ -185,7 +191,7 @@ func TestRHEL(t *testing.T) {
 
 func TestSANOnlyOnRequest(t *testing.T) {
 	f := newFixture(t, distro.Debian, 0)
-	f.want(f.setup(options{dryRun: true}), "haproxy", "!multipath-tools", "!lvm2")
+	f.want(f.setup(flags{options: options{dryRun: true}}), "haproxy", "!multipath-tools", "!lvm2")
 	f.want(f.setup(confirmed, "san"), "open-iscsi multipath-tools sanlock lvm2 lvm2-lockd", "!error")
 	f.want(f.read(presetFile), "disable sanlock.service")
 }

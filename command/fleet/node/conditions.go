@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -46,7 +45,7 @@ func (a *app) printHold(n *berthv1.Node, parked *berthv1.Incident) {
 		return
 	}
 	kind, name, _ := strings.Cut(ui.OneLine(hold.GetOwner()), "/")
-	a.Printf("%s by %s %s: started %s", a.Paint(ui.Warn, "held"), kind, name, ui.Ago(hold.GetSince(), time.Now()))
+	a.Printf("%s by %s %s: started %s", a.Paint(ui.Warn, "held"), kind, name, ui.Ago(hold.GetSince()))
 	if hold.GetCordoned() {
 		a.Printf("; ineligible until it is released")
 	}
@@ -64,7 +63,7 @@ func (a *app) printHold(n *berthv1.Node, parked *berthv1.Incident) {
 }
 
 func (a *app) printConditions(n *berthv1.Node) {
-	now, name := time.Now(), cli.NodeLabel(n.GetName(), n.GetId())
+	name := cli.NodeLabel(n.GetName(), n.GetId())
 	for _, c := range n.GetConditions() {
 		style, effect := ui.Warn, "reported only"
 		if c.GetWidespread() {
@@ -72,7 +71,7 @@ func (a *app) printConditions(n *berthv1.Node) {
 		} else if c.GetStopsPlacement() {
 			style, effect = ui.Bad, "stops placement"
 		}
-		a.Printf("condition %s  %s  (started %s, %s)\n", a.Paint(style, ui.OneLine(c.GetType())), ui.OneLine(c.GetMessage()), ui.Ago(c.GetSince(), now), effect)
+		a.Printf("condition %s  %s  (started %s, %s)\n", a.Paint(style, ui.OneLine(c.GetType())), ui.OneLine(c.GetMessage()), ui.Ago(c.GetSince()), effect)
 		a.printIndented(c.GetEvidence())
 		if c.GetLatched() {
 			a.Printf("  Lasts until a reboot. Clear with: berth node clear %s %s\n", name, ui.OneLine(c.GetType()))
@@ -83,7 +82,7 @@ func (a *app) printConditions(n *berthv1.Node) {
 		a.printIndented(c.GetEvidence())
 	}
 	for _, c := range n.GetCrashes() {
-		a.Printf("kernel crash %s  %s  (%s, %s)\n", ui.OneLine(c.GetSignature()), ui.OneLine(c.GetTitle()), ui.Ago(c.GetTime(), now), ui.OneLine(c.GetPath()))
+		a.Printf("kernel crash %s  %s  (%s, %s)\n", ui.OneLine(c.GetSignature()), ui.OneLine(c.GetTitle()), ui.Ago(c.GetTime()), ui.OneLine(c.GetPath()))
 	}
 }
 
@@ -101,13 +100,12 @@ func (a *app) nodeClear() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func() error {
+			return a.Show(r, func() {
 				if len(r.GetCleared()) == 0 {
 					a.Printf("Node %s has no conditions from the kernel log.\n", args[0])
-					return nil
+					return
 				}
 				a.Printf("Cleared %s on node %s.\n", ui.OneLine(strings.Join(r.GetCleared(), ", ")), args[0])
-				return nil
 			})
 		})
 	cmd.ValidArgsFunction = a.CompleteNodes
@@ -125,34 +123,34 @@ func (a *app) nodeCrashes() *cobra.Command {
 			if len(args) > 0 && len(r.GetGroups()) == 0 {
 				return problem.New(problem.NotFound, "", "no kernel crash has the signature %q", args[0]).WithRemedy("run berth node crashes")
 			}
-			return cli.ShowList(a.App, r.GetGroups(), func() error {
+			return cli.ShowList(a.App, r.GetGroups(), func() {
 				if len(args) == 0 {
-					return a.listCrashes(r.GetGroups())
+					a.listCrashes(r.GetGroups())
+					return
 				}
 				for _, g := range r.GetGroups() {
 					a.printCrashGroup(g)
 				}
-				return nil
 			})
 		})
 	return a.WithOutput(cmd)
 }
 
-func (a *app) listCrashes(groups []*berthv1.CrashGroup) error {
-	return cli.Table[*berthv1.CrashGroup]{
+func (a *app) listCrashes(groups []*berthv1.CrashGroup) {
+	cli.Table[*berthv1.CrashGroup]{
 		Empty: "No node reports a kernel crash.",
 		Columns: []ui.Column{{Title: "SIGNATURE"}, {Title: "CRASHES", Right: true}, {Title: "NODES", Right: true},
 			{Title: "LATEST", Drop: 1}, {Title: "KERNELS", Drop: 2, Shrink: 8}, {Title: "CAUSE", Shrink: 20}},
 		Row: func(g *berthv1.CrashGroup) []any {
-			return []any{g.GetSignature(), int(g.GetCount()), len(g.GetNodes()), ui.Ago(g.GetLatest().GetTime(), time.Now()), strings.Join(g.GetKernels(), " "), g.GetLatest().GetTitle()}
+			return []any{g.GetSignature(), int(g.GetCount()), len(g.GetNodes()), ui.Ago(g.GetLatest().GetTime()), strings.Join(g.GetKernels(), " "), g.GetLatest().GetTitle()}
 		},
 	}.Print(a.App, groups)
 }
 
 func (a *app) printCrashGroup(g *berthv1.CrashGroup) {
-	latest, now := g.GetLatest(), time.Now()
+	latest := g.GetLatest()
 	a.Printf("%s  %s\n", a.Paint(ui.Bold, ui.OneLine(g.GetSignature())), ui.OneLine(latest.GetTitle()))
-	a.Printf("crashes %d  first %s  latest %s\n", g.GetCount(), ui.Ago(g.GetFirstTime(), now), ui.Ago(latest.GetTime(), now))
+	a.Printf("crashes %d  first %s  latest %s\n", g.GetCount(), ui.Ago(g.GetFirstTime()), ui.Ago(latest.GetTime()))
 	a.Printf("nodes %s\nkernels %s\n", ui.OneLine(strings.Join(g.GetNodes(), " ")), ui.OneLine(cmp.Or(strings.Join(g.GetKernels(), " "), "unknown")))
 	a.printIndented(latest.GetSummary())
 }

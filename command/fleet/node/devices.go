@@ -18,16 +18,12 @@ func (a *app) nodeDevice() *cobra.Command {
 }
 
 func (a *app) deviceList() *cobra.Command {
-	cmd := a.Remote("list NODE", "List the devices that a node offers", "", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := cli.List(a.App, "list NODE", "List the devices that a node offers", "", func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.Device, error) {
 		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
-		if err != nil {
-			return err
-		}
-		devices := n.GetHardware().GetDevices()
-		return cli.ShowList(a.App, devices, func() error { return a.printDeviceList(devices) })
-	})
+		return n.GetHardware().GetDevices(), err
+	}, a.printDeviceList)
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) deviceStats() *cobra.Command {
@@ -40,27 +36,25 @@ func (a *app) deviceStats() *cobra.Command {
 	return cmd
 }
 
-func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
-	if len(stats) == 0 {
-		a.Printf("No device of this node reports statistics.\n")
-		return nil
-	}
+func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) {
 	format := func(value *uint32, divisor uint32, unit string) string {
 		if value == nil {
 			return "-"
 		}
 		return fmt.Sprint(*value/divisor, unit)
 	}
-	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 1}, ui.Column{Title: "BUSY", Right: true},
-		ui.Column{Title: "MEMORY", Right: true}, ui.Column{Title: "TEMP", Right: true}, ui.Column{Title: "POWER", Right: true})
-	for _, s := range stats {
-		memory := "-"
-		if s.MemoryUsedMib != nil {
-			memory = ui.MiB(s.GetMemoryUsedMib()) + " of " + ui.MiB(s.GetMemoryMib())
-		}
-		t.Add(s.GetId(), s.GetModel(), format(s.UtilizationPercent, 1, "%"), memory, format(s.TemperatureCelsius, 1, " C"), format(s.PowerMilliwatts, 1000, " W"))
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.DeviceStats]{
+		Empty: "No device of this node reports statistics.",
+		Columns: []ui.Column{{Title: "DEVICE", Shrink: 12}, {Title: "MODEL", Shrink: 8, Drop: 1}, {Title: "BUSY", Right: true},
+			{Title: "MEMORY", Right: true}, {Title: "TEMP", Right: true}, {Title: "POWER", Right: true}},
+		Row: func(s *berthv1.DeviceStats) []any {
+			memory := "-"
+			if s.MemoryUsedMib != nil {
+				memory = ui.MiB(s.GetMemoryUsedMib()) + " of " + ui.MiB(s.GetMemoryMib())
+			}
+			return []any{s.GetId(), s.GetModel(), format(s.UtilizationPercent, 1, "%"), memory, format(s.TemperatureCelsius, 1, " C"), format(s.PowerMilliwatts, 1000, " W")}
+		},
+	}.Print(a.App, stats)
 }
 
 func (a *app) devicePartition() *cobra.Command {
@@ -79,8 +73,8 @@ func (a *app) devicePartition() *cobra.Command {
 	return cmd
 }
 
-func (a *app) printDeviceList(devices []*berthv1.Device) error {
-	return cli.Table[*berthv1.Device]{
+func (a *app) printDeviceList(devices []*berthv1.Device) {
+	cli.Table[*berthv1.Device]{
 		Empty: "No devices are offered.",
 		Columns: []ui.Column{{Title: "DEVICE", Shrink: 12}, {Title: "KIND"}, {Title: "MODEL", Shrink: 8, Drop: 3}, {Title: "CELL", Right: true},
 			{Title: "LINKS", Shrink: 8, Drop: 2}, {Title: "HEALTH", Shrink: 12}},

@@ -22,7 +22,7 @@ type drainFlags struct {
 	deadline                        time.Duration
 	noDeadline, force, ignoreSystem bool
 	reason                          string
-	detach, monitor, yes            bool
+	detach, monitor                 bool
 }
 
 func (a *app) nodeDrain() *cobra.Command {
@@ -51,7 +51,7 @@ func (a *app) nodeDrain() *cobra.Command {
 	flags.StringVar(&f.reason, "reason", "", "`text` that records why the node is drained")
 	flags.BoolVar(&f.detach, "detach", false, "do not wait until the node is empty")
 	flags.BoolVar(&f.monitor, "monitor", false, "watch a drain in progress without changing it")
-	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	a.WithOutput(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
 	return cmd
@@ -100,10 +100,8 @@ func (a *app) drain(ctx context.Context, c *client.Client, name string, f *drain
 	if err != nil {
 		return err
 	}
-	if f.force {
-		if err := a.Confirm(f.yes, "Stop all allocations on node %s (%s) now?", cli.NodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
-			return err
-		}
+	if err := a.ConfirmIf(f.force, "Stop all allocations on node %s (%s) now?", cli.NodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
+		return err
 	}
 	w := &drainWatch{app: a, client: c, quiet: a.Structured(), remaining: map[string]*berthv1.Alloc{}, printed: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
 	if !f.disable && !f.detach {
@@ -118,9 +116,9 @@ func (a *app) drain(ctx context.Context, c *client.Client, name string, f *drain
 	}
 	switch {
 	case f.disable:
-		return a.Show(n, func() error { a.printDrainDisabled(n); return nil })
+		return a.Show(n, func() { a.printDrainDisabled(n) })
 	case f.detach:
-		return a.Show(n, func() error { a.printDrain(n); return nil })
+		return a.Show(n, func() { a.printDrain(n) })
 	}
 	n, err = w.run(ctx, n)
 	if a.Structured() && n != nil {
@@ -145,12 +143,11 @@ func (a *app) printDrain(n *berthv1.Node) {
 	if d == nil {
 		return
 	}
-	now := time.Now()
 	switch {
 	case d.GetDoneTime() != nil:
-		a.Printf("%s: finished %s", a.Paint(ui.Warn, "drained"), ui.Ago(d.GetDoneTime(), now))
+		a.Printf("%s: finished %s", a.Paint(ui.Warn, "drained"), ui.Ago(d.GetDoneTime()))
 	default:
-		a.Printf("%s: started %s, %s", a.Paint(ui.Warn, "draining"), ui.Ago(d.GetStartTime(), now), formatDeadline(d, now))
+		a.Printf("%s: started %s, %s", a.Paint(ui.Warn, "draining"), ui.Ago(d.GetStartTime()), formatDeadline(d, time.Now()))
 	}
 	if d.GetIgnoreSystem() {
 		a.Printf("; ignoring system jobs")

@@ -34,36 +34,37 @@ func (a *app) incidentList() *cobra.Command {
 		q.Active = !all
 		resp, err := c.Incidents.ListIncidents(ctx, q)
 		return resp.GetIncidents(), err
-	}, func(incidents []*berthv1.Incident) error { return a.printIncidents(incidents, all) })
+	}, func(incidents []*berthv1.Incident) { a.printIncidents(incidents, all) })
 	cmd.Flags().BoolVar(&all, "all", false, "include resolved and closed incidents")
 	cmd.Flags().StringVar(&q.Node, "node", "", "only incidents of the node with this `name`")
 	return cmd
 }
 
-func (a *app) printIncidents(incidents []*berthv1.Incident, all bool) error {
+func (a *app) printIncidents(incidents []*berthv1.Incident, all bool) {
 	if len(incidents) == 0 && !all {
 		a.Printf("No active incidents. List past ones with: berth incident list -all\n")
-		return nil
+		return
 	}
-	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 10}, ui.Column{Title: "STATE"}, ui.Column{Title: "CONDITIONS", Shrink: 16},
-		ui.Column{Title: "LAST STEP", Drop: 1}, ui.Column{Title: "DETECTED", Drop: 2}, ui.Column{Title: "DURATION"})
 	now := time.Now()
-	for _, in := range incidents {
-		var types []string
-		for _, f := range in.GetFaults() {
-			types = append(types, f.GetCondition().GetType())
-		}
-		step, until := "-", now
-		for _, s := range in.GetSteps() {
-			step = s.GetStep().GetAction()
-		}
-		if in.Ended() {
-			until = in.GetEndTime().AsTime()
-		}
-		t.Add(strconv.Itoa(int(in.GetId())), in.GetNodeName(), ui.Status(in.GetState().String()), strings.Join(types, ","), step,
-			ui.Ago(in.GetDetectTime(), now), until.Sub(in.GetDetectTime().AsTime()).Round(time.Second).String())
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.Incident]{
+		Columns: []ui.Column{{Title: "ID"}, {Title: "NODE", Shrink: 10}, {Title: "STATE"}, {Title: "CONDITIONS", Shrink: 16},
+			{Title: "LAST STEP", Drop: 1}, {Title: "DETECTED", Drop: 2}, {Title: "DURATION"}},
+		Row: func(in *berthv1.Incident) []any {
+			var types []string
+			for _, f := range in.GetFaults() {
+				types = append(types, f.GetCondition().GetType())
+			}
+			step, until := "-", now
+			for _, s := range in.GetSteps() {
+				step = s.GetStep().GetAction()
+			}
+			if in.Ended() {
+				until = in.GetEndTime().AsTime()
+			}
+			return []any{strconv.Itoa(int(in.GetId())), in.GetNodeName(), ui.Status(in.GetState().String()), strings.Join(types, ","), step,
+				ui.Ago(in.GetDetectTime()), until.Sub(in.GetDetectTime().AsTime()).Round(time.Second).String()}
+		},
+	}.Print(a.App, incidents)
 }
 
 func incidentID(text string) (uint32, error) {
@@ -81,7 +82,7 @@ func (a *app) incidentView(use, short, long string, show func(*berthv1.Incident)
 			return nil, err
 		}
 		return c.Incidents.GetIncident(ctx, &berthv1.GetIncidentRequest{Id: id})
-	}, func(in *berthv1.Incident) error { show(in); return nil })
+	}, func(in *berthv1.Incident) { show(in) })
 }
 
 func (a *app) printIncident(in *berthv1.Incident) {
@@ -139,14 +140,13 @@ func (a *app) incidentClose() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(in, func() error {
+			return a.Show(in, func() {
 				a.Printf("Incident %d of %s is %s.\n", in.GetId(), in.GetNodeName(), in.GetState())
 				for _, f := range in.GetFaults() {
 					if f.GetClearTime() == nil {
 						a.Printf("The condition %s has not cleared.\n", f.GetCondition().GetType())
 					}
 				}
-				return nil
 			})
 		})
 	cmd.Flags().StringVar(&q.Note, "note", "", "`text` to record in the timeline")

@@ -27,7 +27,7 @@ func (a *app) nodeMaintain() *cobra.Command {
 
 type maintainFlags struct {
 	constraints                []string
-	all, detach, yes           bool
+	all, detach                bool
 	drain, job, reboot, stable time.Duration
 }
 
@@ -73,7 +73,7 @@ func (a *app) maintainStart() *cobra.Command {
 	flags.DurationVar(&f.stable, "stable-for", 30*time.Second, "`duration` for which a node must stay healthy")
 	flags.BoolVar(&spec.Paused, "paused", false, "only create the maintenance, so that status shows its nodes")
 	flags.BoolVar(&f.detach, "detach", false, "do not wait for the maintenance")
-	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
 	return cmd
 }
@@ -105,7 +105,7 @@ func (a *app) startMaintenance(ctx context.Context, c *client.Client, name strin
 	if _, err := c.Resources.SetResource(ctx, q); err != nil {
 		return err
 	}
-	if err := a.Confirm(f.yes || spec.GetPaused(), "Take the selected nodes out of service, %d at a time?", spec.GetMaxNodes()); err != nil {
+	if err := a.ConfirmIf(!spec.GetPaused(), "Take the selected nodes out of service, %d at a time?", spec.GetMaxNodes()); err != nil {
 		return err
 	}
 	q.DryRun = false

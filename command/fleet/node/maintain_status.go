@@ -8,15 +8,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/fleet/fleetkind"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -37,10 +33,21 @@ func (a *app) maintainStatus() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func() error { return a.printMaintenance(r) })
+		return a.Show(r, func() { a.printMaintenance(r) })
 	})
 	cmd.Flags().BoolVar(&monitor, "monitor", false, "print each step until the maintenance stops, and exit as start does")
 	return a.WithOutput(cmd)
+}
+
+// MaintenanceTable lists maintenances.
+var MaintenanceTable = cli.Table[*berthv1.Resource]{
+	Empty: "No maintenances. Start one with: berth node maintain start",
+	Columns: []ui.Column{{Title: "NAME", Shrink: 10}, {Title: "STATE"}, {Title: "NODES"},
+		{Title: "CREATED", Drop: 1}, {Title: "REASON", Shrink: 20, Drop: 2}},
+	Row: func(r *berthv1.Resource) []any {
+		s := fleetkind.MaintenanceStatus(r)
+		return []any{r.GetName(), ui.Status(cmp.Or(s.GetState(), "pending")), s.GetProgress(), ui.Ago(r.GetCreateTime()), ui.OneLine(s.GetReason())}
+	},
 }
 
 func (a *app) listMaintenances(ctx context.Context, c *client.Client) error {
@@ -48,31 +55,20 @@ func (a *app) listMaintenances(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a.App, all, func() error {
-		return cli.Table[*berthv1.Resource]{
-			Empty: "No maintenances. Start one with: berth node maintain start",
-			Columns: []ui.Column{{Title: "NAME", Shrink: 10}, {Title: "STATE"}, {Title: "NODES"},
-				{Title: "CREATED", Drop: 1}, {Title: "REASON", Shrink: 20, Drop: 2}},
-			Row: func(r *berthv1.Resource) []any {
-				s := fleetkind.MaintenanceStatus(r)
-				return []any{r.GetName(), ui.Status(cmp.Or(s.GetState(), "pending")), s.GetProgress(), ui.Ago(r.GetCreateTime(), time.Now()), ui.OneLine(s.GetReason())}
-			},
-		}.Print(a.App, all)
-	})
+	return MaintenanceTable.Show(a.App, all)
 }
 
-func (a *app) printMaintenance(r *berthv1.Resource) error {
+func (a *app) printMaintenance(r *berthv1.Resource) {
 	s := fleetkind.MaintenanceStatus(r)
 	a.printMaintenanceState(r.GetName(), s)
 	if nodes := slices.Concat(s.GetFinished(), s.GetActive()); len(nodes) > 0 {
-		t := ui.NewTable(ui.Column{Title: "NODE", Shrink: 10}, ui.Column{Title: "RACK", Drop: 1}, ui.Column{Title: "STEP"},
-			ui.Column{Title: "SINCE", Drop: 2}, ui.Column{Title: "MESSAGE", Shrink: 20, Drop: 3})
-		for _, n := range nodes {
-			t.Add(n.GetName(), n.GetRack(), stepText(n), ui.Ago(n.GetStepTime(), time.Now()), ui.OneLine(n.GetMessage()))
-		}
-		if err := a.Table(t); err != nil {
-			return err
-		}
+		cli.Table[*berthv1.NodeMaintenance]{
+			Columns: []ui.Column{{Title: "NODE", Shrink: 10}, {Title: "RACK", Drop: 1}, {Title: "STEP"},
+				{Title: "SINCE", Drop: 2}, {Title: "MESSAGE", Shrink: 20, Drop: 3}},
+			Row: func(n *berthv1.NodeMaintenance) []any {
+				return []any{n.GetName(), n.GetRack(), stepText(n), ui.Ago(n.GetStepTime()), n.GetMessage()}
+			},
+		}.Print(a.App, nodes)
 	}
 	if next := s.GetNext(); len(next) > 0 {
 		a.Printf("Next: %s", strings.Join(next, ", "))
@@ -82,7 +78,6 @@ func (a *app) printMaintenance(r *berthv1.Resource) error {
 		a.Printf("\n")
 	}
 	a.printMaintenanceAdvice(r.GetName(), s)
-	return nil
 }
 
 func stepText(n *berthv1.NodeMaintenance) string {
@@ -135,20 +130,9 @@ func stopped(s *berthv1.MaintenanceStatus) bool {
 // of servers, which a maintenance may cause.
 func (a *app) followMaintenance(ctx context.Context, c *client.Client, name string) error {
 	var status *berthv1.MaintenanceStatus
-	shown, reachable := map[string]string{}, true
-	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: fleetkind.Maintenance.Name, Name: name, Index: index, Wait: wait}, grpc.Header(&header))
-		if status != nil && (problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Timeout)) && ctx.Err() == nil {
-			if reachable {
-				a.Note("Warning: %s; retrying.", ui.OneLine(problem.From(err).Reason))
-			}
-			reachable = false
-			return index, false, nil
-		} else if err != nil {
-			return 0, false, err
-		}
-		status, reachable = fleetkind.MaintenanceStatus(r), true
+	shown := map[string]string{}
+	err := a.WatchResource(ctx, c, fleetkind.Maintenance.Name, name, func(r *berthv1.Resource) bool {
+		status = fleetkind.MaintenanceStatus(r)
 		current := r.GetStatus().GetObservedGeneration() == r.GetGeneration()
 		for _, n := range slices.Concat(status.GetFinished(), status.GetActive()) {
 			line := strings.TrimSuffix(stepText(n)+": "+ui.OneLine(n.GetMessage()), ": ")
@@ -157,7 +141,7 @@ func (a *app) followMaintenance(ctx context.Context, c *client.Client, name stri
 				a.Printf("  %s  %s  %s\n", time.Now().Format(time.TimeOnly), n.GetName(), line)
 			}
 		}
-		return client.FreshnessOf(header).Index, current && stopped(status), nil
+		return current && stopped(status)
 	})
 	if ctx.Err() != nil {
 		a.Note("The maintenance continues. Pause it with: berth node maintain pause %s", name)

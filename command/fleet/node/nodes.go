@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -51,30 +50,22 @@ func (a *app) listNodes(ctx context.Context, c *client.Client, filter string, lo
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a.App, nodes, func() error {
-		if len(nodes) == 0 {
-			a.Printf("No nodes. Run `berth agent` on a host to add one.\n")
-			return nil
-		}
-		columns := []ui.Column{{Title: "NODE"}, {Title: "NAME", Shrink: 8}, {Title: "STATUS"}, {Title: "ELIGIBLE", Drop: 5},
-			{Title: "POOL", Drop: 4}, {Title: "ARCH", Drop: 6}, {Title: "CORES", Right: true, Drop: 3},
-			{Title: "MEMORY", Right: true, Drop: 3}, {Title: "DRIVERS", Drop: 2, Shrink: 8}, {Title: "ADDRESS", Drop: 7}, {Title: "VERSION", Drop: 8}}
-		if slices.ContainsFunc(nodes, func(n *berthv1.Node) bool { return len(n.GetConditions()) > 0 }) {
-			columns = append(columns, ui.Column{Title: "CONDITIONS", Shrink: 12})
-		}
-		t := ui.NewTable(columns...)
-		for _, n := range nodes {
+	hasConditions := slices.ContainsFunc(nodes, func(n *berthv1.Node) bool { return len(n.GetConditions()) > 0 })
+	return cli.Table[*berthv1.Node]{
+		Empty: "No nodes. Run `berth agent` on a host to add one.",
+		Columns: []ui.Column{{Title: "NODE"}, {Title: "NAME", Shrink: 8}, {Title: "STATUS"}, {Title: "ELIGIBLE", Drop: 5},
+			{Title: "POOL", Drop: 4}, {Title: "ARCH", Drop: 6}, {Title: "CORES", Right: true, Drop: 3}, {Title: "MEMORY", Right: true, Drop: 3},
+			{Title: "DRIVERS", Drop: 2, Shrink: 8}, {Title: "ADDRESS", Drop: 7}, {Title: "VERSION", Drop: 8}, {Title: "CONDITIONS", Shrink: 12, Omit: !hasConditions}},
+		Row: func(n *berthv1.Node) []any {
 			cores, _, memory := hardwareSums(n.GetHardware())
 			status := ui.Status(n.GetStatus().String())
 			if n.GetHardware().GetSimulated() != "" {
 				status.Text += " (simulated)"
 			}
-			cells := []any{cli.FormatID(n.GetId(), long), n.GetName(), status, eligibilityCell(n), n.GetPool(), n.GetArch(),
+			return []any{cli.FormatID(n.GetId(), long), n.GetName(), status, eligibilityCell(n), n.GetPool(), n.GetArch(),
 				cores, ui.MiB(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion(), conditionsCell(n)}
-			t.Add(cells[:len(columns)]...)
-		}
-		return a.Table(t)
-	})
+		},
+	}.Show(a.App, nodes)
 }
 
 func eligibilityCell(n *berthv1.Node) ui.Cell {
@@ -124,23 +115,23 @@ func Show(ctx context.Context, core *cli.App, c *client.Client, name string, lon
 	if err != nil {
 		return err
 	}
-	return a.Show(n, func() error {
-		allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Namespace: "*", NodeId: n.GetId()}, (*berthv1.ListAllocsResponse).GetAllocs)
-		if err != nil {
-			return err
-		}
-		a.printNode(n, parkedIncident(ctx, c.Incidents, n.GetHold()))
-		a.printBestEffort(n, allocs)
-		if err := a.printDrivers(n); err != nil {
-			return err
-		}
-		if len(allocs) == 0 {
-			a.Printf("\nNo allocations on this node are visible to you.\n")
-			return nil
-		}
-		a.Printf("\n")
-		return a.PrintAllocs(allocs, long, true)
-	})
+	if a.Structured() {
+		return a.Show(n, nil)
+	}
+	allocs, err := client.All(ctx, c.Allocs.ListAllocs, &berthv1.ListAllocsRequest{Namespace: "*", NodeId: n.GetId()}, (*berthv1.ListAllocsResponse).GetAllocs)
+	if err != nil {
+		return err
+	}
+	a.printNode(n, parkedIncident(ctx, c.Incidents, n.GetHold()))
+	a.printBestEffort(n, allocs)
+	a.printDrivers(n)
+	if len(allocs) == 0 {
+		a.Printf("\nNo allocations on this node are visible to you.\n")
+		return nil
+	}
+	a.Printf("\n")
+	a.PrintAllocs(allocs, long, true)
+	return nil
 }
 
 // printNodeLine prints a node's name, status and hardware summary.
@@ -161,7 +152,7 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 
 func (a *app) printNode(n *berthv1.Node, parked *berthv1.Incident) {
 	a.printNodeLine(n)
-	a.Printf("id %s  pool %s  address %s  status changed %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
+	a.Printf("id %s  pool %s  address %s  status changed %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime()))
 	a.printHold(n, parked)
 	a.printDrain(n)
 	if n.GetEligibility() == berthv1.Node_ineligible && !n.GetHold().GetCordoned() {
@@ -191,20 +182,17 @@ func coreList(c *berthv1.Cell) string {
 	return ui.Truncate(strings.Join(c.GetCores(), ","), 40)
 }
 
-func (a *app) printDrivers(n *berthv1.Node) error {
-	if len(n.GetDrivers()) == 0 {
-		return nil
-	}
-	a.Printf("\n")
-	t := ui.NewTable(ui.Column{Title: "DRIVER"}, ui.Column{Title: "HEALTH"}, ui.Column{Title: "VERSION", Drop: 2}, ui.Column{Title: "CAPABILITIES", Drop: 1, Shrink: 6}, ui.Column{Title: "MESSAGE", Shrink: 10})
-	for _, d := range n.GetDrivers() {
-		health := ui.Status("healthy")
-		if !d.GetHealthy() {
-			health = ui.Status("unhealthy")
-		}
-		t.Add(d.GetName(), health, cmp.Or(d.GetVersion(), "-"), strings.Join(d.GetCapabilities(), " "), d.GetMessage())
-	}
-	return a.Table(t)
+func (a *app) printDrivers(n *berthv1.Node) {
+	cli.Table[*berthv1.DriverInfo]{
+		Columns: []ui.Column{{Title: "DRIVER"}, {Title: "HEALTH"}, {Title: "VERSION", Drop: 2}, {Title: "CAPABILITIES", Drop: 1, Shrink: 6}, {Title: "MESSAGE", Shrink: 10}},
+		Row: func(d *berthv1.DriverInfo) []any {
+			health := ui.Status("healthy")
+			if !d.GetHealthy() {
+				health = ui.Status("unhealthy")
+			}
+			return []any{d.GetName(), health, cmp.Or(d.GetVersion(), "-"), strings.Join(d.GetCapabilities(), " "), d.GetMessage()}
+		},
+	}.Section(a.App, n.GetDrivers())
 }
 
 func (a *app) nodeEligibility() *cobra.Command {
@@ -260,7 +248,6 @@ func nodeToRemove(ctx context.Context, c *client.Client, ref string) (*berthv1.N
 }
 
 func (a *app) nodeRemove() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("remove NODE", "Remove a node that is permanently down", "If the node returns, it registers again.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			n, err := nodeToRemove(ctx, c, args[0])
@@ -273,7 +260,7 @@ func (a *app) nodeRemove() *cobra.Command {
 			}
 			a.warnNodeVolumes(ctx, c, n)
 			a.warnNodeDisks(ctx, c, n)
-			if err := a.Confirm(yes, "Remove node %s (%s)?", cli.NodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
+			if err := a.Confirm("Remove node %s (%s)?", cli.NodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 				return err
 			}
 			if _, err := c.Nodes.RemoveNode(ctx, &berthv1.RemoveNodeRequest{NodeId: n.GetId()}); err != nil {
@@ -282,7 +269,7 @@ func (a *app) nodeRemove() *cobra.Command {
 			a.Printf("Removed node %s.\n", cli.NodeLabel(n.GetName(), n.GetId()))
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
 	return cmd
 }

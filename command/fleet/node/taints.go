@@ -31,12 +31,11 @@ func (a *app) nodeTaint() *cobra.Command {
 				return nil, err
 			}
 			return c.Nodes.SetNodeTaints(ctx, &berthv1.SetNodeTaintsRequest{NodeId: args[0], Add: taints, Remove: remove})
-		}, func(n *berthv1.Node) error {
+		}, func(n *berthv1.Node) {
 			if len(n.GetTaints())+len(n.GetOperatorTaints()) == 0 {
 				a.Printf("%s has no taints.\n", cli.NodeLabel(n.GetName(), n.GetId()))
 			}
 			a.printTaints(n)
-			return nil
 		})
 	cmd.Flags().StringArrayVar(&add, "add", nil, "`taint` to add, key=value:effect; repeatable")
 	cmd.Flags().StringArrayVar(&remove, "remove", nil, "`taint` to remove, key or key=value; repeatable")

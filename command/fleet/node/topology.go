@@ -22,45 +22,42 @@ func (a *app) nodeTopology() *cobra.Command {
 		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Resources shown as free are available to new allocations. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
 		func(ctx context.Context, c *client.Client, args []string) (*berthv1.NodeUsage, error) {
 			return c.Nodes.GetNodeUsage(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
-		}, func(usage *berthv1.NodeUsage) error { return a.printTopology(usage, long) })
+		}, func(usage *berthv1.NodeUsage) { a.printTopology(usage, long) })
 	cli.RegisterLong(cmd, &long)
 	cmd.ValidArgsFunction = a.CompleteNodes
 	return cmd
 }
 
-func (a *app) printTopology(u *berthv1.NodeUsage, long bool) error {
+func (a *app) printTopology(u *berthv1.NodeUsage, long bool) {
 	a.printNodeLine(u.GetNode())
 	if i := slices.IndexFunc(u.GetAllocs(), func(x *berthv1.Alloc) bool { return x.GetAssignment().GetWholeNode() }); i >= 0 {
 		a.Printf("%s holds the whole node.\n", allocName(u.GetAllocs()[i]))
 	}
 	a.Printf("\n")
-	if err := a.printCells(u); err != nil {
-		return err
-	}
-	if err := a.printDevices(u); err != nil {
-		return err
-	}
-	return a.printHolders(u, long)
+	a.printCells(u)
+	a.printDevices(u)
+	a.printHolders(u, long)
 }
 
 func allocName(x *berthv1.Alloc) string { return x.GetJob() + "/" + cli.InstanceName(x) }
 
-func (a *app) printCells(u *berthv1.NodeUsage) error {
-	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "CPUS", Shrink: 8, Drop: 3}, ui.Column{Title: "USE", Drop: 2}, ui.Column{Title: "FREE CPUS", Right: true},
-		ui.Column{Title: "FREE MEMORY", Right: true}, ui.Column{Title: "FREE HUGEPAGES", Drop: 1})
-	for _, c := range u.GetNode().GetHardware().GetCells() {
-		free := &berthv1.CellFree{} // zero if the response omits the cell
-		if i := slices.IndexFunc(u.GetCells(), func(f *berthv1.CellFree) bool { return f.GetCell() == c.GetId() }); i >= 0 {
-			free = u.GetCells()[i]
-		}
-		cpus := cpusOf(strings.Join(c.GetCores(), ",")).Minus(cpusOf(c.GetReservedCpus()))
-		threads := cpus.Count()
-		t.Add(c.GetId(), cmp.Or(cpus.String(), "none"), useBar(threads, free),
-			fmt.Sprintf("%s of %d", ui.Milli(free.GetCpuMilli()), threads),
-			fmt.Sprintf("%s of %s", ui.MiB(free.GetMemoryMib()), ui.MiB(c.GetMemoryMib()-c.GetReservedMemoryMib())),
-			formatFreePages(c.GetHugepages(), free.GetHugepages()))
-	}
-	return a.Table(t)
+func (a *app) printCells(u *berthv1.NodeUsage) {
+	cli.Table[*berthv1.Cell]{
+		Columns: []ui.Column{{Title: "CELL", Right: true}, {Title: "CPUS", Shrink: 8, Drop: 3}, {Title: "USE", Drop: 2}, {Title: "FREE CPUS", Right: true},
+			{Title: "FREE MEMORY", Right: true}, {Title: "FREE HUGEPAGES", Drop: 1}},
+		Row: func(c *berthv1.Cell) []any {
+			free := &berthv1.CellFree{} // zero if the response omits the cell
+			if i := slices.IndexFunc(u.GetCells(), func(f *berthv1.CellFree) bool { return f.GetCell() == c.GetId() }); i >= 0 {
+				free = u.GetCells()[i]
+			}
+			cpus := cpusOf(strings.Join(c.GetCores(), ",")).Minus(cpusOf(c.GetReservedCpus()))
+			threads := cpus.Count()
+			return []any{c.GetId(), cmp.Or(cpus.String(), "none"), useBar(threads, free),
+				fmt.Sprintf("%s of %d", ui.Milli(free.GetCpuMilli()), threads),
+				fmt.Sprintf("%s of %s", ui.MiB(free.GetMemoryMib()), ui.MiB(c.GetMemoryMib()-c.GetReservedMemoryMib())),
+				formatFreePages(c.GetHugepages(), free.GetHugepages())}
+		},
+	}.Print(a.App, u.GetNode().GetHardware().GetCells())
 }
 
 // barWidth is the width of a cell's CPU bar in characters.
@@ -92,18 +89,15 @@ func formatFreePages(all, free []*berthv1.Hugepages) string {
 	return strings.Join(parts, ", ")
 }
 
-func (a *app) printDevices(u *berthv1.NodeUsage) error {
+func (a *app) printDevices(u *berthv1.NodeUsage) {
 	devices := u.GetNode().GetHardware().GetDevices()
-	if len(devices) == 0 {
-		return nil
-	}
-	a.Printf("\n")
-	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 3}, ui.Column{Title: "CELL", Right: true},
-		ui.Column{Title: "LINKS", Shrink: 8, Drop: 2}, ui.Column{Title: "HELD BY", Shrink: 12})
-	for _, d := range devices {
-		t.Add(d.GetId(), deviceKind(d), d.GetModel(), formatOptional(d.GetCell()), formatLinks(d), deviceHolders(d, u.GetAllocs()))
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.Device]{
+		Columns: []ui.Column{{Title: "DEVICE", Shrink: 12}, {Title: "KIND"}, {Title: "MODEL", Shrink: 8, Drop: 3}, {Title: "CELL", Right: true},
+			{Title: "LINKS", Shrink: 8, Drop: 2}, {Title: "HELD BY", Shrink: 12}},
+		Row: func(d *berthv1.Device) []any {
+			return []any{d.GetId(), deviceKind(d), d.GetModel(), formatOptional(d.GetCell()), formatLinks(d), deviceHolders(d, u.GetAllocs())}
+		},
+	}.Section(a.App, devices)
 }
 
 // formatLinks describes a device's links ("nvlink to gpu1") and the PF and network of a VF.
@@ -153,10 +147,10 @@ func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) ui.Cell {
 }
 
 // printHolders prints each task's grants by cell.
-func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
+func (a *app) printHolders(u *berthv1.NodeUsage, long bool) {
 	if len(u.GetAllocs()) == 0 {
 		a.Printf("\nNo allocations on this node are visible to you.\n")
-		return nil
+		return
 	}
 	type part struct {
 		alloc *berthv1.Alloc
@@ -175,18 +169,19 @@ func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 		return cmp.Or(cmp.Compare(x.cell.GetCell(), y.cell.GetCell()), cmp.Compare(allocName(x.alloc), allocName(y.alloc)))
 	})
 	a.Printf("\n")
-	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "CPUS", Shrink: 8}, ui.Column{Title: "MEMORY", Right: true}, ui.Column{Title: "HUGEPAGES", Drop: 1},
-		ui.Column{Title: "HELD BY", Shrink: 12}, ui.Column{Title: "TASK", Shrink: 6, Drop: 2}, ui.Column{Title: "ALLOC", Drop: 3})
-	for _, p := range parts {
-		cpus := p.cell.GetCpus()
-		if cpus == "" {
-			cpus = ui.Milli(uint64(p.cell.GetCpuMilli())) + " shared"
-		}
-		var pages []string
-		for _, h := range p.cell.GetHugepages() {
-			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), bytesize.Format(h.GetSizeKib()<<10)))
-		}
-		t.Add(p.cell.GetCell(), cpus, ui.MiB(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocName(p.alloc), p.task, cli.FormatID(p.alloc.GetId(), long))
-	}
-	return a.Table(t)
+	cli.Table[part]{
+		Columns: []ui.Column{{Title: "CELL", Right: true}, {Title: "CPUS", Shrink: 8}, {Title: "MEMORY", Right: true}, {Title: "HUGEPAGES", Drop: 1},
+			{Title: "HELD BY", Shrink: 12}, {Title: "TASK", Shrink: 6, Drop: 2}, {Title: "ALLOC", Drop: 3}},
+		Row: func(p part) []any {
+			cpus := p.cell.GetCpus()
+			if cpus == "" {
+				cpus = ui.Milli(uint64(p.cell.GetCpuMilli())) + " shared"
+			}
+			var pages []string
+			for _, h := range p.cell.GetHugepages() {
+				pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), bytesize.Format(h.GetSizeKib()<<10)))
+			}
+			return []any{p.cell.GetCell(), cpus, ui.MiB(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocName(p.alloc), p.task, cli.FormatID(p.alloc.GetId(), long)}
+		},
+	}.Print(a.App, parts)
 }

@@ -15,36 +15,30 @@ import (
 const confirmHint = "Revoke or reset those that you withdrew after the snapshot, and enable the others with:\n  berth operator snapshot confirm node token user\n"
 
 // PrintUnconfirmed lists the credentials that a restore has disabled, and says how to enable them.
-func PrintUnconfirmed(a *cli.App, credentials []*berthv1.UnconfirmedCredential) error {
+func PrintUnconfirmed(a *cli.App, credentials []*berthv1.UnconfirmedCredential) {
 	if len(credentials) == 0 {
-		return nil
+		return
 	}
 	a.Printf("\nThese credentials are disabled, because they may have been revoked after the snapshot:\n")
-	t := ui.NewTable(ui.Column{Title: "KIND"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ID"}, ui.Column{Title: "ROLES", Shrink: 8}, ui.Column{Title: "CREATED", Drop: 1})
-	for _, c := range credentials {
-		t.Add(c.GetKind(), c.GetName(), c.GetId(), strings.Join(c.GetPolicies(), ","), c.GetCreateTime().AsTime().Local().Format("2006-01-02 15:04"))
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	cli.Table[*berthv1.UnconfirmedCredential]{
+		Columns: []ui.Column{{Title: "KIND"}, {Title: "NAME", Shrink: 8}, {Title: "ID"}, {Title: "ROLES", Shrink: 8}, {Title: "CREATED", Drop: 1}},
+		Row: func(c *berthv1.UnconfirmedCredential) []any {
+			return []any{c.GetKind(), c.GetName(), c.GetId(), strings.Join(c.GetPolicies(), ","), c.GetCreateTime().AsTime().Local().Format("2006-01-02 15:04")}
+		},
+	}.Print(a, credentials)
 	a.Printf("\n%s", confirmHint)
-	return nil
 }
 
 func (a *app) snapshotCredentials() *cobra.Command {
-	return a.WithOutput(a.Remote("credentials", "List the credentials that a restore has disabled until they are confirmed", "",
-		func(ctx context.Context, c *client.Client, _ []string) error {
-			list, err := c.Auth.ListUnconfirmedCredentials(ctx, &berthv1.ListUnconfirmedCredentialsRequest{})
-			if err != nil {
-				return err
+	return cli.Query(a.App, "credentials", "List the credentials that a restore has disabled until they are confirmed", "",
+		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.UnconfirmedCredentials, error) {
+			return c.Auth.ListUnconfirmedCredentials(ctx, &berthv1.ListUnconfirmedCredentialsRequest{})
+		}, func(list *berthv1.UnconfirmedCredentials) {
+			if len(list.GetCredentials()) == 0 {
+				a.Printf("No credential is waiting for confirmation.\n")
 			}
-			return a.Show(list, func() error {
-				if len(list.GetCredentials()) == 0 {
-					a.Printf("No credential is waiting for confirmation.\n")
-				}
-				return PrintUnconfirmed(a.App, list.GetCredentials())
-			})
-		}))
+			PrintUnconfirmed(a.App, list.GetCredentials())
+		})
 }
 
 func (a *app) snapshotConfirm() *cobra.Command {
@@ -55,9 +49,6 @@ func (a *app) snapshotConfirm() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(confirmed, func() error {
-				a.Printf("Confirmed %s.\n", ui.Count(len(confirmed.GetCredentials()), "credential"))
-				return nil
-			})
+			return a.Report(confirmed, "Confirmed %s.", ui.Count(len(confirmed.GetCredentials()), "credential"))
 		}))
 }

@@ -6,12 +6,12 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -77,7 +77,7 @@ func (a *app) setKeyService(ctx context.Context, c *client.Client, q *berthv1.Se
 	if err != nil {
 		return err
 	}
-	if err := a.Show(status, func() error { return a.printKeyFiles(status) }); err != nil {
+	if err := a.Show(status, func() { a.printKeyFiles(status) }); err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(status.GetKeyFiles(), func(f *berthv1.KeyFileStatus) bool { return f.GetError() != "" || f.GetWrapped() == q.GetUnwrap() }); i >= 0 {
@@ -87,30 +87,30 @@ func (a *app) setKeyService(ctx context.Context, c *client.Client, q *berthv1.Se
 	return nil
 }
 
-func (a *app) printKeyFiles(status *berthv1.KeyringStatus) error {
+func (a *app) printKeyFiles(status *berthv1.KeyringStatus) {
 	if s := status.GetKeyService(); s != nil {
 		a.Printf("Key service: %s, key %s/%s\n", s.GetUrl(), s.GetMount(), s.GetKey())
 	} else {
 		a.Printf("No key service is set.\n")
 	}
-	t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "KEY FILE"}, ui.Column{Title: "KEY VERSION"}, ui.Column{Title: "VERIFIED", Drop: 1})
-	for _, f := range status.GetKeyFiles() {
-		state, version, verified := "plain text", "-", "-"
-		if f.GetWrapped() {
-			state, version = "wrapped", strconv.FormatUint(f.GetKeyVersion(), 10)
-		} else if f.GetError() != "" {
-			state = "not confirmed"
-		}
-		if f.GetVerifyTime() != nil {
-			verified = ui.Ago(f.GetVerifyTime(), time.Now())
-		}
-		t.Add(f.GetServerName(), state, version, verified)
-	}
-	err := a.Table(t)
+	cli.Table[*berthv1.KeyFileStatus]{
+		Columns: []ui.Column{{Title: "SERVER"}, {Title: "KEY FILE"}, {Title: "KEY VERSION"}, {Title: "VERIFIED", Drop: 1}},
+		Row: func(f *berthv1.KeyFileStatus) []any {
+			state, version, verified := "plain text", "-", "-"
+			if f.GetWrapped() {
+				state, version = "wrapped", strconv.FormatUint(f.GetKeyVersion(), 10)
+			} else if f.GetError() != "" {
+				state = "not confirmed"
+			}
+			if f.GetVerifyTime() != nil {
+				verified = ui.Ago(f.GetVerifyTime())
+			}
+			return []any{f.GetServerName(), state, version, verified}
+		},
+	}.Print(a.App, status.GetKeyFiles())
 	for _, f := range status.GetKeyFiles() {
 		if f.GetError() != "" {
 			a.Printf("Problem on %s: %s\n", f.GetServerName(), f.GetError())
 		}
 	}
-	return err
 }

@@ -29,15 +29,15 @@ func (a *app) keyringRotate() *cobra.Command {
 		"Tasks keep running and receive new identity tokens. Existing snapshots and backups remain usable.",
 		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.KeyringStatus, error) {
 			return c.Keyring.RotateKeyring(ctx, &berthv1.RotateKeyringRequest{Revoke: revoke})
-		}, func(status *berthv1.KeyringStatus) error {
+		}, func(status *berthv1.KeyringStatus) {
 			a.Printf("Rotated the keyring. ")
-			return a.printKeyring(status)
+			a.printKeyring(status)
 		})
 	cmd.Flags().BoolVar(&revoke, "revoke", false, "remove the previous keys from the published key set (JWKS) immediately, which invalidates the identity tokens that they signed")
 	return cmd
 }
 
-func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
+func (a *app) printKeyring(status *berthv1.KeyringStatus) {
 	switch plain := int(status.GetUnencryptedVariables()); {
 	case !status.GetEncrypted():
 		a.Printf("Variables are not encrypted: %s.\n", status.GetReason())
@@ -47,21 +47,23 @@ func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
 		a.Printf("All variables are encrypted.\n")
 	}
 	if len(status.GetKeys()) == 0 {
-		return nil
+		return
 	}
-	t := ui.NewTable(ui.Column{Title: "KEY"}, ui.Column{Title: "STATE"}, ui.Column{Title: "VARIABLES", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "IN JWKS UNTIL", Drop: 1})
-	for _, key := range status.GetKeys() {
-		state, until := "inactive", "-"
-		if key.GetActive() {
-			state = "active"
-		} else if key.GetVerifyUntil() != nil {
-			until = key.GetVerifyUntil().AsTime().Format(time.RFC3339)
-		}
-		t.Add(key.GetId(), state, key.GetVariables(), ui.Ago(key.GetCreateTime(), time.Now()), until)
-	}
-	if err := a.Table(t); err != nil || status.GetKeyService() == nil && len(status.GetKeyFiles()) == 0 {
-		return err
+	cli.Table[*berthv1.KeyStatus]{
+		Columns: []ui.Column{{Title: "KEY"}, {Title: "STATE"}, {Title: "VARIABLES", Right: true}, {Title: "CREATED", Drop: 2}, {Title: "IN JWKS UNTIL", Drop: 1}},
+		Row: func(key *berthv1.KeyStatus) []any {
+			state, until := "inactive", "-"
+			if key.GetActive() {
+				state = "active"
+			} else if key.GetVerifyUntil() != nil {
+				until = key.GetVerifyUntil().AsTime().Format(time.RFC3339)
+			}
+			return []any{key.GetId(), state, key.GetVariables(), ui.Ago(key.GetCreateTime()), until}
+		},
+	}.Print(a.App, status.GetKeys())
+	if status.GetKeyService() == nil && len(status.GetKeyFiles()) == 0 {
+		return
 	}
 	a.Printf("\n")
-	return a.printKeyFiles(status)
+	a.printKeyFiles(status)
 }

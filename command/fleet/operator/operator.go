@@ -37,28 +37,27 @@ func Commands(core *cli.App) *cobra.Command {
 func (a *app) raftList() *cobra.Command {
 	return cli.Query(a.App, "list", "List the Raft peers and their replication lag", "A server is reachable if it is alive in gossip and answers the leader over Raft. LAG is the number of log entries that it lacks.", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.GetRaftResponse, error) {
 		return c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{})
-	}, func(r *berthv1.GetRaftResponse) error {
-		t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "REACHABLE"}, ui.Column{Title: "LAG", Right: true, Drop: 1})
-		for _, p := range r.GetPeers() {
-			role, reachable := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
-			if !p.GetVoter() {
-				role = ui.Cell{Text: "non-voter"}
-			}
-			if p.GetLeader() {
-				role = ui.Cell{Text: "leader", Style: ui.Bold}
-			}
-			if !p.GetAlive() || p.GetUnresponsive() {
-				reachable = ui.Cell{Text: "no", Style: ui.Bad}
-			}
-			var lag any = p.GetBehind()
-			if p.GetUnresponsive() {
-				lag = "unknown"
-			}
-			t.Add(ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, reachable, lag)
-		}
-		if err := a.Table(t); err != nil {
-			return err
-		}
+	}, func(r *berthv1.GetRaftResponse) {
+		cli.Table[*berthv1.RaftPeer]{
+			Columns: []ui.Column{{Title: "SERVER"}, {Title: "NAME", Shrink: 8}, {Title: "ADDRESS", Drop: 2}, {Title: "ROLE"}, {Title: "REACHABLE"}, {Title: "LAG", Right: true, Drop: 1}},
+			Row: func(p *berthv1.RaftPeer) []any {
+				role, reachable := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
+				if !p.GetVoter() {
+					role = ui.Cell{Text: "non-voter"}
+				}
+				if p.GetLeader() {
+					role = ui.Cell{Text: "leader", Style: ui.Bold}
+				}
+				if !p.GetAlive() || p.GetUnresponsive() {
+					reachable = ui.Cell{Text: "no", Style: ui.Bad}
+				}
+				var lag any = p.GetBehind()
+				if p.GetUnresponsive() {
+					lag = "unknown"
+				}
+				return []any{ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, reachable, lag}
+			},
+		}.Print(a.App, r.GetPeers())
 		a.Printf("term %d, committed %d, applied %d\n", r.GetTerm(), r.GetCommitted(), r.GetApplied())
 		for _, p := range r.GetPeers() {
 			if p.GetAlive() && p.GetUnresponsive() {
@@ -68,7 +67,6 @@ func (a *app) raftList() *cobra.Command {
 		for _, p := range r.GetAbsent() {
 			a.Note("Warning: server %s was removed while it was dead, and is not a voter again yet. Automation counts it as unavailable. Start or replace it, or run: berth server forget %[1]s", cmp.Or(p.GetName(), p.GetId()))
 		}
-		return nil
 	})
 }
 
@@ -122,7 +120,7 @@ func (a *app) raftTransfer() *cobra.Command {
 func (a *app) schedulerGet() *cobra.Command {
 	return cli.Query(a.App, "get", "Show the scheduler settings", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.SchedulerConfig, error) {
 		return c.Operator.GetSchedulerConfig(ctx, &berthv1.GetSchedulerConfigRequest{})
-	}, func(cfg *berthv1.SchedulerConfig) error { a.printScheduler(cfg); return nil })
+	}, func(cfg *berthv1.SchedulerConfig) { a.printScheduler(cfg) })
 }
 
 func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
@@ -189,7 +187,7 @@ func (a *app) schedulerSet() *cobra.Command {
 		if cfg, err = c.Operator.SetSchedulerConfig(ctx, req); err != nil {
 			return err
 		}
-		return a.Show(cfg, func() error { a.printScheduler(cfg); return nil })
+		return a.Show(cfg, func() { a.printScheduler(cfg) })
 	})
 	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack packs allocations onto few nodes, spread balances them across nodes")
 	cmd.Flags().BoolVar(&paused, "paused", false, "pause all placement; -paused=false resumes it")

@@ -42,7 +42,7 @@ func (a *app) operatorRebalance() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := a.Show(p, func() error { return a.printRebalance(ctx, p) }); err != nil || plan {
+		if err := a.Show(p, func() { a.printRebalance(p) }); err != nil || plan {
 			return err
 		}
 		return a.applyRebalance(ctx, c, p.GetMoves())
@@ -101,7 +101,7 @@ func awaitAlloc(ctx context.Context, c *client.Client, id string, cond func(*ber
 	return current, nil
 }
 
-func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error {
+func (a *app) printRebalance(p *berthv1.RebalancePlan) {
 	if len(p.GetMoves()) == 0 {
 		a.Printf("No move would free a node: %s empty", nodesAre(p.GetEmptyBefore()))
 		if p.GetFreeGpuNodesBefore() > 0 {
@@ -109,15 +109,14 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 		}
 		a.Printf(".\n")
 		a.printKept(p.GetKept())
-		return nil
+		return
 	}
-	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 8}, ui.Column{Title: "FROM"}, ui.Column{Title: "TO"})
-	for _, m := range p.GetMoves() {
-		t.Add(ui.ShortID(m.GetAllocId()), m.GetJob(), m.GetGroup()+"["+itoa(m.GetIndex())+"]", m.GetFromNode(), m.GetToNode())
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	cli.Table[*berthv1.Move]{
+		Columns: []ui.Column{{Title: "ALLOC"}, {Title: "JOB", Shrink: 8}, {Title: "GROUP", Shrink: 8}, {Title: "FROM"}, {Title: "TO"}},
+		Row: func(m *berthv1.Move) []any {
+			return []any{ui.ShortID(m.GetAllocId()), m.GetJob(), m.GetGroup() + "[" + itoa(m.GetIndex()) + "]", m.GetFromNode(), m.GetToNode()}
+		},
+	}.Print(a.App, p.GetMoves())
 	a.Printf("\n%s: %s emptied (empty nodes: %d after, %d before)", ui.Count(len(p.GetMoves()), "move"), ui.Count(len(p.GetEmptied()), "node"), p.GetEmptyAfter(), p.GetEmptyBefore())
 	if n := len(p.GetGpuNodesFreed()); n > 0 {
 		a.Printf(", %s (%d after, %d before)", ui.Count(n, "whole GPU set"), p.GetFreeGpuNodesAfter(), p.GetFreeGpuNodesBefore())
@@ -130,7 +129,6 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 		a.Printf("GPUs freed: %s\n", strings.Join(p.GetGpuNodesFreed(), " "))
 	}
 	a.printKept(p.GetKept())
-	return nil
 }
 
 func (a *app) printKept(kept map[string]uint32) {

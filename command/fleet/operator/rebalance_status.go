@@ -16,7 +16,7 @@ func (a *app) rebalanceStatus(ctx context.Context, c *client.Client) error {
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a.App, policies, func() error {
+	return cli.ShowList(a.App, policies, func() {
 		if len(policies) == 0 {
 			a.Printf("No rebalancing policies. Create a rebalance_policy with berth apply.\n")
 		}
@@ -26,7 +26,6 @@ func (a *app) rebalanceStatus(ctx context.Context, c *client.Client) error {
 			}
 			a.printPolicy(r)
 		}
-		return nil
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -41,7 +40,7 @@ func (a *app) snapshotList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, all, func() error { return a.printBackups(all) })
+			return cli.ShowList(a.App, all, func() { a.printBackups(all) })
 		})
 	AddPassphraseFlag(cmd, &passphraseFile, "open LOCATION")
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
@@ -64,8 +63,8 @@ func (a *app) listBackups(ctx context.Context, args []string, passphraseFile str
 	return r.GetBackups(), err
 }
 
-func (a *app) printBackups(all []*berthv1.ClusterBackup) error {
-	return cli.Table[*berthv1.ClusterBackup]{
+func (a *app) printBackups(all []*berthv1.ClusterBackup) {
+	cli.Table[*berthv1.ClusterBackup]{
 		Empty: "No cluster backups found.",
 		Columns: []ui.Column{{Title: "BACKUP"}, {Title: "CREATED"}, {Title: "CLUSTER"}, {Title: "REVISION", Right: true, Drop: 3},
 			{Title: "IMAGE FILES", Right: true, Drop: 2}, {Title: "SIZE", Right: true, Drop: 1}, {Title: "STATUS"}},
@@ -76,7 +75,7 @@ func (a *app) printBackups(all []*berthv1.ClusterBackup) error {
 			} else if n := b.GetMissingImageFiles(); n > 0 {
 				status = "lacks " + ui.Count(int(n), "image file")
 			}
-			return []any{b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), bytesize.Format(b.GetSize()), status}
+			return []any{b.GetId(), ui.Ago(b.GetTime()), ui.ShortID(b.GetClusterId()), b.GetRevision(), b.GetImageFiles(), bytesize.Format(b.GetSize()), status}
 		},
 	}.Print(a.App, all)
 }

@@ -56,7 +56,6 @@ func (a *app) snapshotSave() *cobra.Command {
 
 func (a *app) snapshotRestore() *cobra.Command {
 	var flags SourceFlags
-	var yes bool
 	cmd := a.Remote("restore SOURCE", "Restore the cluster state from a snapshot, or the state and the images from a backup",
 		"All changes since the snapshot are lost, except revocations and password changes. In another cluster, the snapshot's credentials are disabled until you confirm them. "+
 			"Workloads keep running, except that agents stop allocations that are not in the restored state.\n\n"+SourceHelp,
@@ -68,7 +67,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 			defer source.Close()
 			r := &berthv1.RestoreSnapshotResponse{}
 			if !flags.imagesOnly {
-				if r, err = a.restoreState(ctx, c, source, yes); err != nil {
+				if r, err = a.restoreState(ctx, c, source); err != nil {
 					return err
 				}
 				if !a.Structured() {
@@ -79,7 +78,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func() error {
+			return a.Show(r, func() {
 				if source.Backup != nil {
 					a.Printf("Restored %s from %s.\n", ui.Count(restored, "missing image file"), source.Name)
 				}
@@ -88,17 +87,16 @@ func (a *app) snapshotRestore() *cobra.Command {
 				} else if !flags.imagesOnly {
 					a.Printf("Later revocations and password changes stay in effect.\n")
 				}
-				return nil
 			})
 		})
 	flags.Register(cmd, "open a location")
 	cmd.Flags().BoolVar(&flags.imagesOnly, "images-only", false, "keep the state, and restore only the missing image files; by default from the newest complete backup")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = cli.CompleteAnyFile
 	return a.WithOutput(cmd)
 }
 
-func (a *app) restoreState(ctx context.Context, c *client.Client, source *Source, yes bool) (*berthv1.RestoreSnapshotResponse, error) {
+func (a *app) restoreState(ctx context.Context, c *client.Client, source *Source) (*berthv1.RestoreSnapshotResponse, error) {
 	f, err := os.Open(source.File)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, source.Name, "cannot read the snapshot: %w", ui.PathCause(err))
@@ -108,7 +106,7 @@ func (a *app) restoreState(ctx context.Context, c *client.Client, source *Source
 	if err != nil {
 		return nil, err
 	}
-	if err := a.Confirm(yes, "Replace the entire cluster state with %s?", source.Name); err != nil {
+	if err := a.Confirm("Replace the entire cluster state with %s?", source.Name); err != nil {
 		return nil, err
 	}
 	return c.RestoreSnapshot(ctx, snapshot)

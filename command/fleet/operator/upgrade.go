@@ -30,7 +30,7 @@ func (a *app) upgradeCheck() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(report, func() error { a.printUpgradeReport(report); return nil }); err != nil {
+			if err := a.Show(report, func() { a.printUpgradeReport(report) }); err != nil {
 				return err
 			}
 			if !report.GetReady() || strict && slices.ContainsFunc(report.GetFindings(), func(f *berthv1.UpgradeFinding) bool { return f.GetResult() != "ok" }) {

@@ -8,7 +8,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -62,7 +61,7 @@ func InspectCommand(a *cli.App) *cobra.Command {
 				}
 				return a.PrintJSON(raw)
 			}
-			a.Printf("%s  saved %s by server %s (berth %s)\n", source.Name, ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
+			a.Printf("%s  saved %s by server %s (berth %s)\n", source.Name, ui.Ago(timestamppb.New(content.Created)), ui.ShortID(content.Server), content.Version)
 			a.Printf("cluster %s  revision %d  state %s  checksum verified\n", ui.ShortID(content.ClusterID), content.Revision, bytesize.Format(uint64(content.Size)))
 			a.Printf("%s, %s, %s, %s, %s\n", ui.Count(content.Namespaces, "namespace"), ui.Count(content.Jobs, "job"), ui.Count(content.Allocs, "allocation"),
 				ui.Count(content.Evaluations, "evaluation"), ui.Count(content.Nodes, "node"))

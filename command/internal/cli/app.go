@@ -4,6 +4,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -44,6 +45,9 @@ func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		err = unknownSubcommand(cmd)
+	}
+	if err == nil {
+		err = a.writeErr
 	}
 	a.printStaleness()
 	if err == nil {
@@ -98,10 +102,16 @@ type App struct {
 	SpecNamespace string
 	// Output is the output format that the command's flags select.
 	Output Output
+	// Yes is the flag -yes, which answers every confirmation.
+	Yes bool
+	// AllNamespaces is set by a command that lists all namespaces although its client has selected one.
+	AllNamespaces bool
 	// Capture, if set, receives tables and structured results instead of Out.
 	Capture *Capture
 	// Patient is set by a command that must clean up after a signal, however long that takes.
 	Patient atomic.Bool
+	// writeErr is the error of a table that could not be written.
+	writeErr error
 	// stalest describes the most outdated response received with -stale, or is nil.
 	stalest *client.Freshness
 }
@@ -135,6 +145,11 @@ func (a *App) API() (*client.Client, error) {
 		}
 	}
 	return a.Client, nil
+}
+
+// SelectedNamespace returns the namespace of the flag, the environment or the login, or else "default". It needs no server.
+func (a *App) SelectedNamespace() string {
+	return cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default")
 }
 
 // observe records the freshness of a response if it is the most outdated so far.

@@ -5,12 +5,23 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/berthd/berth/problem"
 )
 
-// Confirm asks before a destructive action. Without a terminal, it fails unless yes is set.
-func (a *App) Confirm(yes bool, format string, args ...any) error {
-	if yes {
+// WithYes adds -yes to cmd, and returns cmd.
+func (a *App) WithYes(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().BoolVar(&a.Yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// Confirm asks before a destructive action, unless -yes is set. Without a terminal, it fails.
+func (a *App) Confirm(format string, args ...any) error { return a.ConfirmIf(true, format, args...) }
+
+// ConfirmIf is like Confirm for an action that is destructive only if needed is set.
+func (a *App) ConfirmIf(needed bool, format string, args ...any) error {
+	if a.Yes || !needed {
 		return nil
 	}
 	question := fmt.Sprintf(format, args...)

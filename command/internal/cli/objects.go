@@ -13,26 +13,17 @@ import (
 )
 
 // PrintAllocs prints a table of allocations, with a job column if withJob is set.
-func (a *App) PrintAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
-	jobDrop := 9
-	if withJob {
-		jobDrop = 0
-	}
-	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: jobDrop}, NamespaceColumn, ui.Column{Title: "GROUP", Shrink: 8, Drop: 3}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2},
-		ui.Column{Title: "VERSION", Right: true, Drop: 5}, ui.Column{Title: "DESIRED", Drop: 6}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
-	if !withJob {
-		t.Columns = append(t.Columns[:1], t.Columns[2:]...)
-	}
-	for _, alloc := range allocs {
-		row := []any{FormatID(alloc.GetId(), long), alloc.GetJob(), a.NamespaceCell(alloc.GetNamespace()), InstanceName(alloc),
-			NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(AllocStatusText(alloc)),
-			ui.Ago(FirstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), AllocReason(alloc)}
-		if !withJob {
-			row = append(row[:1], row[2:]...)
-		}
-		t.Add(row...)
-	}
-	return a.Table(t)
+func (a *App) PrintAllocs(allocs []*berthv1.Alloc, long, withJob bool) {
+	Table[*berthv1.Alloc]{
+		Empty: "No allocations in namespace " + a.Client.Namespace() + ".",
+		Columns: []ui.Column{{Title: "ALLOC"}, {Title: "JOB", Shrink: 8, Omit: !withJob}, NamespaceColumn, {Title: "GROUP", Shrink: 8, Drop: 3}, {Title: "NODE", Shrink: 6, Drop: 2},
+			{Title: "VERSION", Right: true, Drop: 5}, {Title: "DESIRED", Drop: 6}, {Title: "STATUS"}, {Title: "SINCE", Drop: 4}, {Title: "REASON", Shrink: 8, Drop: 1}},
+		Row: func(alloc *berthv1.Alloc) []any {
+			return []any{FormatID(alloc.GetId(), long), alloc.GetJob(), a.NamespaceCell(alloc.GetNamespace()), InstanceName(alloc),
+				NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(AllocStatusText(alloc)),
+				ui.Ago(cmp.Or(alloc.GetStatusTime(), alloc.GetCreateTime())), AllocReason(alloc)}
+		},
+	}.Print(a, allocs)
 }
 
 // AllocStatusText returns an allocation's status for display. Agents report any allocation that
@@ -59,14 +50,6 @@ func InstanceName(alloc *berthv1.Alloc) string {
 	return name
 }
 
-// FirstNonNil returns a, or b if a is nil.
-func FirstNonNil[T any](a, b *T) *T {
-	if a != nil {
-		return a
-	}
-	return b
-}
-
 // AllocReason returns the main reason for an allocation's status.
 func AllocReason(alloc *berthv1.Alloc) string {
 	if alloc.GetDesired() != berthv1.Alloc_run && alloc.GetDesiredReason() != "" {
@@ -76,7 +59,7 @@ func AllocReason(alloc *berthv1.Alloc) string {
 		return "the guest powered off"
 	}
 	if at := RescheduleTime(alloc); at != nil {
-		return "replaced " + ui.Ago(at, time.Now()) + "; " + alloc.GetStatusReason()
+		return "replaced " + ui.Ago(at) + "; " + alloc.GetStatusReason()
 	}
 	if kept := alloc.GetAssignment().GetStandby().GetMemoryKeptReason(); kept != "" && alloc.GetStatusReason() == "" && !alloc.Terminal() {
 		return "memory was not freed: " + kept

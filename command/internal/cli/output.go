@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -69,10 +70,12 @@ func (f *formatFlag) Set(format string) error {
 // Structured reports whether standard output must contain only JSON or template output.
 func (a *App) Structured() bool { return a.Output.JSON || a.Output.Template != "" }
 
-// Show prints m in the structured format that the flags select, or else calls text.
-func (a *App) Show(m proto.Message, text func() error) error {
+// Show prints m in the structured format that the flags select, or else calls text, which may be nil if the
+// caller has checked Structured.
+func (a *App) Show(m proto.Message, text func()) error {
 	if !a.Structured() {
-		return text()
+		text()
+		return nil
 	}
 	raw, err := ui.JSON(m)
 	if err != nil {
@@ -83,16 +86,14 @@ func (a *App) Show(m proto.Message, text func() error) error {
 
 // Report is like Show for a result whose text is one line.
 func (a *App) Report(m proto.Message, format string, args ...any) error {
-	return a.Show(m, func() error {
-		a.Printf(format+"\n", args...)
-		return nil
-	})
+	return a.Show(m, func() { a.Printf(format+"\n", args...) })
 }
 
-// ShowList is like Show for a list of messages.
-func ShowList[M proto.Message](a *App, items []M, text func() error) error {
+// ShowList is like Show for a list.
+func ShowList[T any](a *App, items []T, text func()) error {
 	if !a.Structured() {
-		return text()
+		text()
+		return nil
 	}
 	raw, err := ui.JSONList(items)
 	if err != nil {
@@ -101,13 +102,27 @@ func ShowList[M proto.Message](a *App, items []M, text func() error) error {
 	return a.PrintJSON(raw)
 }
 
-// Table prints t at the terminal's width.
-func (a *App) Table(t *ui.Table) error {
+// Table prints t at the terminal's width. If the write fails, the command fails when it returns.
+func (a *App) Table(t *ui.Table) {
 	if c := a.Capture; c != nil && c.KeepTables {
 		c.Tables = append(c.Tables, t)
-		return nil
+	} else if err := t.Render(a.Out, a.Term.Width, a.Paint); err != nil {
+		a.writeErr = err
 	}
-	return t.Render(a.Out, a.Term.Width, a.Paint)
+}
+
+// Field prints a line of a status: a name and its values, separated by commas. It omits empty values, and the line if
+// none remains.
+type Field func(name string, values ...string)
+
+// Fields returns a Field that pads names to width.
+func (a *App) Fields(width int) Field {
+	return func(name string, values ...string) {
+		values = slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == "" })
+		if len(values) > 0 {
+			a.Printf("%-*s %s\n", width, name, ui.OneLine(strings.Join(values, ", ")))
+		}
+	}
 }
 
 // Capture holds the results of a command that runs for one of several contexts.

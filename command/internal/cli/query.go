@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
-	"github.com/berthd/berth/command/internal/ui"
 )
 
 // Fetch returns the result of a command from the servers.
@@ -15,24 +14,24 @@ type Fetch[T any] func(ctx context.Context, c *client.Client, args []string) (T,
 
 // Query returns a command whose result is one message, such as an object's status. The command has the output flags,
 // and calls text unless they select a structured format.
-func Query[M proto.Message](a *App, use, short, long string, fetch Fetch[M], text func(M) error) *cobra.Command {
+func Query[M proto.Message](a *App, use, short, long string, fetch Fetch[M], text func(M)) *cobra.Command {
 	return a.WithOutput(a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		m, err := fetch(ctx, c, args)
 		if err != nil {
 			return err
 		}
-		return a.Show(m, func() error { return text(m) })
+		return a.Show(m, func() { text(m) })
 	}))
 }
 
 // List is like Query for a list of messages. text is usually a Table's Printer.
-func List[M proto.Message](a *App, use, short, long string, fetch Fetch[[]M], text func([]M) error) *cobra.Command {
+func List[M proto.Message](a *App, use, short, long string, fetch Fetch[[]M], text func([]M)) *cobra.Command {
 	return a.WithOutput(a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
 		items, err := fetch(ctx, c, args)
 		if err != nil {
 			return err
 		}
-		return ShowList(a, items, func() error { return text(items) })
+		return ShowList(a, items, func() { text(items) })
 	}))
 }
 
@@ -45,31 +44,4 @@ func Delete(a *App, use, short, long, noun string, remove func(ctx context.Conte
 		a.Printf("Deleted %s %s.\n", noun, args[0])
 		return nil
 	})
-}
-
-// Table declares how a list is printed as text.
-type Table[T any] struct {
-	// Empty, if set, is printed in place of a table without rows.
-	Empty   string
-	Columns []ui.Column
-	// Row returns one string, number or ui.Cell per column.
-	Row func(T) []any
-}
-
-// Print prints items as a table.
-func (t Table[T]) Print(a *App, items []T) error {
-	if len(items) == 0 && t.Empty != "" {
-		a.Printf("%s\n", t.Empty)
-		return nil
-	}
-	table := ui.NewTable(t.Columns...)
-	for _, item := range items {
-		table.Add(t.Row(item)...)
-	}
-	return a.Table(table)
-}
-
-// Printer returns Print for an invocation.
-func (t Table[T]) Printer(a *App) func([]T) error {
-	return func(items []T) error { return t.Print(a, items) }
 }

@@ -31,14 +31,19 @@ func (a *App) QualifyIn(namespace, text string, commands []string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// Suggestf is like Printf for a message that suggests commands in namespace. It qualifies the
+// Suggestion is like fmt.Sprintf for a message that suggests commands in namespace. It qualifies the
 // arguments of type problem.Command.
-func (a *App) Suggestf(namespace, format string, args ...any) {
+func (a *App) Suggestion(namespace, format string, args ...any) string {
 	args = slices.Clone(args)
 	for i, arg := range args {
 		if command, ok := arg.(problem.Command); ok {
 			args[i] = a.Qualify(namespace, command)
 		}
 	}
-	fmt.Fprintf(a.Out, format, args...)
+	return fmt.Sprintf(format, args...)
+}
+
+// Suggestf prints a Suggestion.
+func (a *App) Suggestf(namespace, format string, args ...any) {
+	a.Printf("%s", a.Suggestion(namespace, format, args...))
 }

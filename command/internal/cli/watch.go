@@ -54,7 +54,7 @@ var NamespaceColumn = ui.Column{Title: "NAMESPACE", Drop: 1, Shrink: 9}
 
 // NamespaceCell returns namespace if all namespaces are listed, and otherwise "".
 func (a *App) NamespaceCell(namespace string) string {
-	if a.Client != nil && a.Client.Namespace() == "*" {
+	if a.AllNamespaces || a.Client != nil && a.Client.Namespace() == "*" {
 		return namespace
 	}
 	return ""

@@ -23,7 +23,9 @@ func ShortID(id string) string {
 }
 
 // Ago formats t relative to now in one unit, such as "3m ago".
-func Ago(t *timestamppb.Timestamp, now time.Time) string {
+func Ago(t *timestamppb.Timestamp) string { return ago(t, time.Now()) }
+
+func ago(t *timestamppb.Timestamp, now time.Time) string {
 	if t == nil || t.AsTime().Unix() <= 0 {
 		return "-"
 	}
@@ -65,6 +67,14 @@ func Count[N ~int | ~uint32 | ~uint64 | ~int64](n N, noun string) string {
 		noun += "e"
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// YesNo formats a boolean.
+func YesNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
 }
 
 // MiB formats a size given in MiB.

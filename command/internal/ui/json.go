@@ -24,17 +24,24 @@ func JSON(m proto.Message) (json.RawMessage, error) {
 	return b.Bytes(), err
 }
 
-// JSONList returns items as a compact JSON array.
-func JSONList[M proto.Message](items []M) (json.RawMessage, error) {
+// JSONList returns items as a compact JSON array. It encodes messages as JSON does.
+func JSONList[T any](items []T) (json.RawMessage, error) {
 	list := make([]json.RawMessage, 0, len(items))
 	for _, item := range items {
-		raw, err := JSON(item)
+		raw, err := encode(item)
 		if err != nil {
 			return nil, err
 		}
 		list = append(list, raw)
 	}
 	return json.Marshal(list)
+}
+
+func encode(v any) (json.RawMessage, error) {
+	if m, ok := v.(proto.Message); ok {
+		return JSON(m)
+	}
+	return json.Marshal(v)
 }
 
 // PrintJSON writes raw as indented JSON or, if tmpl is not empty, executes that template on it.

@@ -17,7 +17,12 @@ type Column struct {
 	Shrink int
 	// Right aligns the column to the right.
 	Right bool
+	// Omit leaves out a column that does not apply to this list. Rows still have a cell for it.
+	Omit bool
 }
+
+// Number returns a right-aligned column.
+func Number(title string, drop int) Column { return Column{Title: title, Right: true, Drop: drop} }
 
 // Cell is a styled table entry.
 type Cell struct {
@@ -106,7 +111,7 @@ func (t *Table) fit(width int) []int {
 		}
 	}
 	for i, c := range t.Columns {
-		if c.Drop > 0 && t.empty(i) {
+		if c.Omit || c.Drop > 0 && t.empty(i) {
 			widths[i] = -1
 		}
 	}

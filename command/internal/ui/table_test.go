@@ -97,11 +97,11 @@ func TestFormat(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "just now", 5 * time.Second: "5s ago", 3*time.Minute + 59*time.Second: "3m ago", 47 * time.Hour: "47h ago", 72 * time.Hour: "3d ago", -90 * time.Second: "in 1m",
 	} {
-		if got := Ago(timestamppb.New(now.Add(-d)), now); got != want {
+		if got := ago(timestamppb.New(now.Add(-d)), now); got != want {
 			t.Errorf("%v: %q, want %q", d, got, want)
 		}
 	}
-	if got := Ago(nil, now); got != "-" {
+	if got := ago(nil, now); got != "-" {
 		t.Error(got)
 	}
 	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1 << 20: "1 MiB", 1536 << 20: "1.5 GiB", 1 << 50: "1 PiB"} {

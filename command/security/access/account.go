@@ -21,17 +21,13 @@ func AccountCommands(core *cli.App) *cobra.Command {
 }
 
 func (a *app) accountStatus() *cobra.Command {
-	cmd := a.Leaf("status", "Show your user", "", func(ctx context.Context, _ []string) error {
-		caller, err := a.caller(ctx)
-		if err != nil {
-			return err
+	return cli.Query(a.App, "status", "Show your user", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.User, error) {
+		caller, err := c.Auth.GetCaller(ctx, &berthv1.GetCallerRequest{})
+		if err == nil && caller.GetUser() == nil {
+			return nil, problem.New(problem.NotFound, "", "you are not logged in as a user").WithRemedy("run `berth login -user NAME`")
 		}
-		if caller.GetUser() == nil {
-			return problem.New(problem.NotFound, "", "you are not logged in as a user").WithRemedy("run `berth login -user NAME`")
-		}
-		return a.showUser(caller.GetUser())
-	})
-	return a.WithOutput(cmd)
+		return caller.GetUser(), err
+	}, a.printUser)
 }
 
 func (a *app) accountUpdate() *cobra.Command {
@@ -47,7 +43,7 @@ func (a *app) accountUpdate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.showUser(user)
+			return a.Show(user, func() { a.printUser(user) })
 		})
 	f.registerName(cmd)
 	f.registerKeys(cmd)

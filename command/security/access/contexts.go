@@ -3,7 +3,6 @@ package access
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"os"
 	"slices"
 
@@ -38,26 +37,21 @@ type contextRow struct {
 
 func (a *app) contextList() *cobra.Command {
 	cmd := a.Leaf("list", "List the contexts", "", func(context.Context, []string) error {
-		rows := []contextRow{}
-		t := ui.NewTable(ui.Column{Title: "CURRENT"}, ui.Column{Title: "NAME"}, ui.Column{Title: "ADDRESS", Shrink: 21}, ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "TOKEN"})
+		var rows []contextRow
 		for _, name := range cli.Contexts(a.Getenv) {
 			l, err := cli.LoadContext(a.Getenv, name)
 			if err != nil {
 				a.PrintError(err)
 			}
-			r := contextRow{name, name == cli.CurrentContext(a.Getenv), l.Address, cmp.Or(l.Namespace, "default"), l.Token != ""}
-			rows = append(rows, r)
-			t.Add(map[bool]string{true: "*"}[r.Current], name, r.Address, r.Namespace, map[bool]string{true: "saved", false: "none"}[r.LoggedIn])
+			rows = append(rows, contextRow{name, name == cli.CurrentContext(a.Getenv), l.Address, cmp.Or(l.Namespace, "default"), l.Token != ""})
 		}
-		switch {
-		case a.Structured():
-			raw, _ := json.Marshal(rows) // it has only strings and booleans
-			return a.PrintJSON(raw)
-		case len(rows) == 0:
-			a.Note("No contexts. Create one with: berth login -context NAME -addr ADDRESS")
-			return nil
-		}
-		return a.Table(t)
+		return cli.Table[contextRow]{
+			EmptyNote: "No contexts. Create one with: berth login -context NAME -addr ADDRESS",
+			Columns:   []ui.Column{{Title: "CURRENT"}, {Title: "NAME"}, {Title: "ADDRESS", Shrink: 21}, {Title: "NAMESPACE"}, {Title: "TOKEN"}},
+			Row: func(r contextRow) []any {
+				return []any{map[bool]string{true: "*"}[r.Current], r.Name, r.Address, r.Namespace, map[bool]string{true: "saved", false: "none"}[r.LoggedIn]}
+			},
+		}.Show(a.App, rows)
 	})
 	return a.WithOutput(cmd)
 }
@@ -124,13 +118,12 @@ func (a *app) contextAdd() *cobra.Command {
 }
 
 func (a *app) contextDelete() *cobra.Command {
-	var yes bool
 	cmd := a.onContext("delete NAME", "Delete a context", "Its token stays valid. To revoke the token, run `berth logout -context NAME` first.", func(name string) error {
 		if !slices.Contains(cli.Contexts(a.Getenv), name) {
 			return cli.UnknownContext(name)
 		}
 		if l, _ := cli.LoadContext(a.Getenv, name); l.Token != "" { // an unreadable login can be deleted
-			if err := a.Confirm(yes, "Delete context %s with its token?", name); err != nil {
+			if err := a.Confirm("Delete context %s with its token?", name); err != nil {
 				return err
 			}
 		}
@@ -143,6 +136,5 @@ func (a *app) contextDelete() *cobra.Command {
 		}
 		return nil
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

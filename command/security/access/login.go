@@ -3,7 +3,6 @@ package access
 import (
 	"cmp"
 	"context"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -115,18 +114,10 @@ func (a *app) obtainToken(ctx context.Context, f loginFlags) (string, error) {
 }
 
 func (a *app) readCredential(path string) (string, error) {
-	in := a.In
-	if path != "-" {
-		file, err := os.Open(path)
-		if err != nil {
-			return "", err
-		}
-		defer file.Close()
-		in = file
-	} else if a.Term.In {
+	if path == "-" && a.Term.In {
 		a.Note("Paste the token, then press Enter and Ctrl-D.")
 	}
-	data, err := io.ReadAll(io.LimitReader(in, maxCredential))
+	data, err := a.ReadInput(path, maxCredential)
 	token := strings.TrimSpace(string(data))
 	if err == nil && token == "" {
 		err = problem.New(problem.Invalid, path, "the token file is empty")
@@ -218,26 +209,20 @@ func (a *app) caller(ctx context.Context) (*berthv1.Caller, error) {
 // WhoamiCommand returns `berth whoami`.
 func WhoamiCommand(core *cli.App) *cobra.Command {
 	a := &app{App: core}
-	cmd := a.Leaf("whoami", "Show your identity and permissions", "", func(ctx context.Context, _ []string) error {
-		caller, err := a.caller(ctx)
-		if err != nil {
-			return err
-		}
-		return a.Show(caller, func() error {
-			if t := caller.GetToken(); t != nil {
-				a.Printf("%s (token %s, %s)\nPolicies: %s\n", t.GetName(), t.GetId(), tokenStatus(t), cmp.Or(strings.Join(t.GetPolicies(), ", "), "none"))
-				if u := caller.GetUser(); u != nil {
-					a.Printf("User: %s (%s)\n", u.GetName(), u.GetSource())
-				}
-				if projects := caller.GetProjects(); len(projects) > 0 {
-					a.Printf("Projects: %s\n", strings.Join(projects, ", "))
-				}
-			} else {
-				a.Printf("%s (auth mode %s)\n", strings.TrimSpace(caller.GetKind()+" "+caller.GetId()), caller.GetMode())
+	return cli.Query(a.App, "whoami", "Show your identity and permissions", "", func(ctx context.Context, c *client.Client, _ []string) (*berthv1.Caller, error) {
+		return c.Auth.GetCaller(ctx, &berthv1.GetCallerRequest{})
+	}, func(caller *berthv1.Caller) {
+		if t := caller.GetToken(); t != nil {
+			a.Printf("%s (token %s, %s)\nPolicies: %s\n", t.GetName(), t.GetId(), tokenStatus(t), cmp.Or(strings.Join(t.GetPolicies(), ", "), "none"))
+			if u := caller.GetUser(); u != nil {
+				a.Printf("User: %s (%s)\n", u.GetName(), u.GetSource())
 			}
-			a.printCapabilities(caller.GetPermissions())
-			return nil
-		})
+			if projects := caller.GetProjects(); len(projects) > 0 {
+				a.Printf("Projects: %s\n", strings.Join(projects, ", "))
+			}
+		} else {
+			a.Printf("%s (auth mode %s)\n", strings.TrimSpace(caller.GetKind()+" "+caller.GetId()), caller.GetMode())
+		}
+		a.printCapabilities(caller.GetPermissions())
 	})
-	return a.WithOutput(cmd)
 }

@@ -46,28 +46,30 @@ func (a *app) policyApply() *cobra.Command {
 	return cmd
 }
 
+// PolicyTable lists roles and policies.
+var PolicyTable = cli.Table[*berthv1.Policy]{
+	Columns: []ui.Column{{Title: "NAME"}, {Title: "TYPE"}, {Title: "DESCRIPTION", Shrink: 12}},
+	Row: func(p *berthv1.Policy) []any {
+		kind := "custom"
+		if p.GetBuiltin() {
+			kind = "built-in"
+		}
+		return []any{p.GetName(), kind, ui.OneLine(p.GetDescription())}
+	},
+}
+
 func (a *app) policyList() *cobra.Command {
 	return cli.List(a.App, "list", "List built-in roles and custom policies", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Policy, error) {
 		r, err := c.Auth.ListPolicies(ctx, &berthv1.ListPoliciesRequest{})
 		return r.GetPolicies(), err
-	}, cli.Table[*berthv1.Policy]{
-		Columns: []ui.Column{{Title: "NAME"}, {Title: "TYPE"}, {Title: "DESCRIPTION", Shrink: 12}},
-		Row: func(p *berthv1.Policy) []any {
-			kind := "custom"
-			if p.GetBuiltin() {
-				kind = "built-in"
-			}
-			return []any{p.GetName(), kind, ui.OneLine(p.GetDescription())}
-		},
-	}.Printer(a.App))
+	}, PolicyTable.Printer(a.App))
 }
 
 func (a *app) policyStatus() *cobra.Command {
 	return cli.Query(a.App, "status NAME", "Show the capabilities of a role or policy", "", func(ctx context.Context, c *client.Client, args []string) (*berthv1.Policy, error) {
 		return c.Auth.GetPolicy(ctx, &berthv1.GetPolicyRequest{Name: args[0]})
-	}, func(policy *berthv1.Policy) error {
+	}, func(policy *berthv1.Policy) {
 		a.printCapabilities(policy)
-		return nil
 	})
 }
 

@@ -45,10 +45,9 @@ func (a *app) tokenCreate() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(issued, func() error {
+			return a.Show(issued, func() {
 				a.Note("Created token %s, which %s. The secret is shown only once.", issued.GetToken().GetId(), tokenStatus(issued.GetToken()))
 				a.Printf("%s\n", issued.GetSecret())
-				return nil
 			})
 		})
 	cmd.Flags().DurationVar(&ttl, "ttl", 30*24*time.Hour, "lifetime of the token")
@@ -58,11 +57,11 @@ func (a *app) tokenCreate() *cobra.Command {
 }
 
 func tokenStatus(t *berthv1.Token) string {
-	switch now := time.Now(); {
+	switch {
 	case t.GetRevokeTime() != nil:
-		return "revoked " + ui.Ago(t.GetRevokeTime(), now)
-	case !t.ActiveAt(now):
-		return "expired " + ui.Ago(t.GetExpireTime(), now)
+		return "revoked " + ui.Ago(t.GetRevokeTime())
+	case !t.ActiveAt(time.Now()):
+		return "expired " + ui.Ago(t.GetExpireTime())
 	case t.GetUnconfirmed():
 		return "unconfirmed"
 	}

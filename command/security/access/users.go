@@ -37,13 +37,12 @@ func (a *app) userCreate() *cobra.Command {
 			return c.Users.CreateUser(ctx, &berthv1.CreateUserRequest{
 				Name: args[0], DisplayName: f.displayName, Groups: fields.GetGroups().GetValues(), Policies: fields.GetPolicies().GetValues(), Unix: fields.GetUnix(), Local: local,
 			})
-		}, func(created *berthv1.InvitedUser) error {
+		}, func(created *berthv1.InvitedUser) {
 			if created.GetInvitation() == nil {
 				a.Printf("Added user %s from the directory.\n", created.GetUser().GetName())
-				return nil
+				return
 			}
 			a.printInvitation("Created", created)
-			return nil
 		})
 	f.register(cmd)
 	cmd.Flags().BoolVar(&local, "local", false, "create a local user even if the directory has this name or is unreachable")
@@ -79,7 +78,7 @@ func lastLogin(u *berthv1.User) string {
 	if u.GetLastLoginTime() == nil {
 		return "never"
 	}
-	return ui.Ago(u.GetLastLoginTime(), time.Now())
+	return ui.Ago(u.GetLastLoginTime())
 }
 
 func factorNames(u *berthv1.User) string {
@@ -106,73 +105,57 @@ func (a *app) userList() *cobra.Command {
 }
 
 func (a *app) userStatus() *cobra.Command {
-	cmd := a.Remote("status USER", "Show a user", "`berth token list -user USER` lists the user's logins and tokens.",
-		func(ctx context.Context, c *client.Client, args []string) error {
-			user, err := c.Users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
-			if err != nil {
-				return err
-			}
-			return a.showUser(user)
-		})
-	return a.WithOutput(cmd)
+	return cli.Query(a.App, "status USER", "Show a user", "`berth token list -user USER` lists the user's logins and tokens.",
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.User, error) {
+			return c.Users.GetUser(ctx, &berthv1.GetUserRequest{Name: args[0]})
+		}, a.printUser)
 }
 
-func (a *app) showUser(u *berthv1.User) error {
-	return a.Show(u, func() error {
-		line := func(name, value string) {
-			if value != "" {
-				a.Printf("%-16s%s\n", name, ui.OneLine(value))
-			}
-		}
-		line("Name", u.GetName())
-		line("Display name", u.GetDisplayName())
-		line("ID", u.GetId())
-		line("Source", u.GetSource().String())
-		line("Status", userState(u))
-		line("Created by", u.GetCreatedBy())
-		if project, _, _ := strings.Cut(u.GetInvitingProject(), "/"); project != "" {
-			line("Invited by", "project "+project)
-		}
-		line("Roles", strings.Join(u.GetPolicies(), ", "))
-		line("Lost access to", strings.Join(u.GetDeletedNamespaces(), ", "))
-		line("Groups", strings.Join(u.GetGroups(), ", "))
-		if id := u.GetUnix(); id != nil {
-			line("Unix IDs", formatUnix(id))
-		}
-		line("Second factors", cmp.Or(factorNames(u), "none"))
-		if len(u.GetSecondFactors()) > 0 {
-			line("Recovery codes", fmt.Sprintf("%d left", u.GetRecoveryCodesLeft()))
-		}
-		line("Last login", lastLogin(u))
-		for _, key := range slices.Concat(u.GetSshKeys(), u.GetDirectorySshKeys()) {
-			line("SSH key", key)
-		}
-		return nil
-	})
+func (a *app) printUser(u *berthv1.User) {
+	field := a.Fields(15)
+	field("Name", u.GetName())
+	field("Display name", u.GetDisplayName())
+	field("ID", u.GetId())
+	field("Source", u.GetSource().String())
+	field("Status", userState(u))
+	field("Created by", u.GetCreatedBy())
+	if project, _, _ := strings.Cut(u.GetInvitingProject(), "/"); project != "" {
+		field("Invited by", "project "+project)
+	}
+	field("Roles", u.GetPolicies()...)
+	field("Lost access to", u.GetDeletedNamespaces()...)
+	field("Groups", u.GetGroups()...)
+	if id := u.GetUnix(); id != nil {
+		field("Unix IDs", formatUnix(id))
+	}
+	field("Second factors", cmp.Or(factorNames(u), "none"))
+	if len(u.GetSecondFactors()) > 0 {
+		field("Recovery codes", fmt.Sprintf("%d left", u.GetRecoveryCodesLeft()))
+	}
+	field("Last login", lastLogin(u))
+	for _, key := range slices.Concat(u.GetSshKeys(), u.GetDirectorySshKeys()) {
+		field("SSH key", key)
+	}
 }
 
 func (a *app) userUpdate() *cobra.Command {
 	var f userFlags
 	var confirm bool
 	var cmd *cobra.Command
-	cmd = a.Remote("update USER", "Change a user's roles, groups, keys or Unix IDs",
+	cmd = cli.Query(a.App, "update USER", "Change a user's roles, groups, keys or Unix IDs",
 		"Each flag replaces the current value, and an empty one removes it, as in -role ''. Changes apply to the user's logins, tokens and open streams immediately.",
-		func(ctx context.Context, c *client.Client, args []string) error {
+		func(ctx context.Context, c *client.Client, args []string) (*berthv1.User, error) {
 			q, err := f.changes(a, cmd)
 			if err != nil {
-				return err
+				return nil, err
 			}
 			q.Name, q.Confirm = args[0], confirm
-			user, err := c.Users.UpdateUser(ctx, q)
-			if err != nil {
-				return err
-			}
-			return a.showUser(user)
-		})
+			return c.Users.UpdateUser(ctx, q)
+		}, a.printUser)
 	f.register(cmd)
 	f.registerKeys(cmd)
 	cmd.Flags().BoolVar(&confirm, "confirm", false, "vouch for a user whom a tenant invited; needed once, before that user gets roles, groups or Unix IDs")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
 func (a *app) userSetDisabled(disabled bool) *cobra.Command {
@@ -197,20 +180,18 @@ func (a *app) userReset() *cobra.Command {
 		func(ctx context.Context, c *client.Client, args []string) (*berthv1.InvitedUser, error) {
 			q.Name = args[0]
 			return c.Users.ResetUser(ctx, &q)
-		}, func(reset *berthv1.InvitedUser) error {
+		}, func(reset *berthv1.InvitedUser) {
 			if reset.GetInvitation() == nil {
 				a.Printf("Reset user %s. The directory or OIDC provider still has the same password.\n", reset.GetUser().GetName())
-				return nil
+				return
 			}
 			a.printInvitation("Reset", reset)
-			return nil
 		})
 	cmd.Flags().BoolVar(&q.SecondFactors, "second-factors", false, "also remove the authenticator apps, passkeys and recovery codes")
 	return cmd
 }
 
 func (a *app) userDelete() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("delete USER", "Delete a user, with the user's roles, logins and tokens",
 		"The user's workloads keep running. A directory or OIDC user can log in again, as a new user; `berth user disable` prevents that.",
 		func(ctx context.Context, c *client.Client, args []string) error {
@@ -218,7 +199,7 @@ func (a *app) userDelete() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Confirm(yes, "Delete user %s permanently?", user.GetName()); err != nil {
+			if err := a.Confirm("Delete user %s permanently?", user.GetName()); err != nil {
 				return err
 			}
 			if _, err = c.Users.DeleteUser(ctx, &berthv1.DeleteUserRequest{Name: user.GetId()}); err == nil {
@@ -226,6 +207,5 @@ func (a *app) userDelete() *cobra.Command {
 			}
 			return err
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -153,20 +152,18 @@ func listVolumeBackups(ctx context.Context, a *cli.App, c *client.Client, ref *b
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, r.GetBackups(), func() error {
-		return cli.Table[*berthv1.VolumeBackup]{
-			Empty: fmt.Sprintf("No backups found. Create one with: berth backup create volume/%s", ref.GetName()),
-			Columns: []ui.Column{{Title: "BACKUP"}, {Title: "CREATED"}, {Title: "SIZE", Right: true}, {Title: "CONTENT"},
-				{Title: "VOLUME ID"}, {Title: "NOTES"}},
-			Row: func(b *berthv1.VolumeBackup) []any {
-				notes := storage.BackupNotes(b.GetSettings().GetEncrypted(), b.GetDamaged())
-				if b.GetVolume() != ref.GetName() {
-					notes = append(notes, "named "+b.GetVolume())
-				}
-				return []any{b.GetId(), ui.Ago(b.GetCreateTime(), time.Now()), ui.MiB(b.GetSizeMib()), b.GetContent(), cmp.Or(ui.ShortID(b.GetVolumeId()), "-"), cmp.Or(strings.Join(notes, ", "), "-")}
-			},
-		}.Print(a, r.GetBackups())
-	})
+	return cli.Table[*berthv1.VolumeBackup]{
+		Empty: fmt.Sprintf("No backups found. Create one with: berth backup create volume/%s", ref.GetName()),
+		Columns: []ui.Column{{Title: "BACKUP"}, {Title: "CREATED"}, {Title: "SIZE", Right: true}, {Title: "CONTENT"},
+			{Title: "VOLUME ID"}, {Title: "NOTES"}},
+		Row: func(b *berthv1.VolumeBackup) []any {
+			notes := storage.BackupNotes(b.GetSettings().GetEncrypted(), b.GetDamaged())
+			if b.GetVolume() != ref.GetName() {
+				notes = append(notes, "named "+b.GetVolume())
+			}
+			return []any{b.GetId(), ui.Ago(b.GetCreateTime()), ui.MiB(b.GetSizeMib()), b.GetContent(), cmp.Or(ui.ShortID(b.GetVolumeId()), "-"), cmp.Or(strings.Join(notes, ", "), "-")}
+		},
+	}.Show(a, r.GetBackups())
 }
 
 func verifyVolumeBackup(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) error {
@@ -174,9 +171,8 @@ func verifyVolumeBackup(ctx context.Context, a *cli.App, c *client.Client, ref *
 	if err != nil {
 		return err
 	}
-	return a.Show(b, func() error {
+	return a.Show(b, func() {
 		storage.PrintVerified(a, b.GetId(), "volume "+b.GetVolume(), b.GetVolumeId(), b.GetCreateTime())
-		return nil
 	})
 }
 

@@ -26,7 +26,7 @@ type enableRun struct {
 	wipes                        []string
 	network, memory, adopt, pool string
 	failureDomain, s3Endpoint    string
-	yes, detach                  bool
+	detach                       bool
 	wait                         time.Duration
 }
 
@@ -45,7 +45,7 @@ func (a *app) enableCommand() *cobra.Command {
 	f.StringVar(&r.s3Endpoint, "s3-endpoint", "", "`URL` that buckets give to their clients, such as that of a load balancer")
 	f.StringVar(&r.adopt, "adopt", "", "take over the Ceph cluster with this `ID`, which an earlier Berth cluster has left on the hosts")
 	f.StringVar(&r.pool, "pool", "ceph", "`name` of the storage pool, if the cluster has none yet")
-	f.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	f.BoolVar(&r.detach, "detach", false, "do not wait")
 	f.DurationVar(&r.wait, "wait", 15*time.Minute, "how long to wait for Ceph")
 	return cmd
@@ -132,9 +132,7 @@ func (r *enableRun) plan(ctx context.Context, c *client.Client, stored *berthv1.
 	if err := p.choose(hosts); err != nil {
 		return nil, err
 	}
-	if err := r.printDisks(hosts, p.fsid, p.action); err != nil {
-		return nil, err
-	}
+	r.printDisks(hosts, p.fsid, p.action)
 	if len(p.spec.GetHosts()) == 0 {
 		return nil, problem.New(problem.Conflict, "", "no host has an empty disk that Ceph can use").WithRemedy("fix the problems above, or erase a disk with -wipe HOST:DISK")
 	}
@@ -173,7 +171,7 @@ func (r *enableRun) confirmAndWipe(ctx context.Context, c *client.Client, p *pla
 	if len(erased) > 0 {
 		verb = "Permanently erase " + strings.Join(erased, ", ") + ", and use"
 	}
-	if err := r.Confirm(r.yes, "%s %s", verb, question); err != nil {
+	if err := r.Confirm("%s %s", verb, question); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, diskTimeout)

@@ -16,7 +16,7 @@ import (
 )
 
 func (a *app) removeCommand() *cobra.Command {
-	var yes, detach bool
+	var detach bool
 	var wait time.Duration
 	cmd := a.Remote("remove HOST[:DISK]", "Remove a disk or a host from the Ceph cluster",
 		"Ceph first moves a working disk's data to other disks. A disk that is down is removed once the other disks serve all data. "+
@@ -34,7 +34,7 @@ func (a *app) removeCommand() *cobra.Command {
 			case len(spec.GetHosts()) == 0:
 				return problem.New(problem.Conflict, "", "the cluster would have no disk left").WithRemedy("add another disk first, or run berth delete ceph default")
 			case dropped:
-				if err := a.Confirm(yes, "Remove %s from the Ceph cluster?", args[0]); err != nil {
+				if err := a.Confirm("Remove %s from the Ceph cluster?", args[0]); err != nil {
 					return err
 				}
 				if err := setCeph(ctx, c, stored, spec, false); err != nil {
@@ -50,7 +50,7 @@ func (a *app) removeCommand() *cobra.Command {
 			}
 			return err
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait")
 	cmd.Flags().DurationVar(&wait, "wait", time.Hour, "how long to wait for the removal")
 	return cmd

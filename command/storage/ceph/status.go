@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -28,40 +27,38 @@ func (a *app) statusCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(status, func() error { return a.printStatus(r, status) })
+		return a.Show(status, func() { a.printStatus(r, status) })
 	})
 	return a.WithOutput(cmd)
 }
 
-func (a *app) printStatus(r *berthv1.Resource, s *berthv1.CephStatus) error {
-	line := func(title string, texts ...string) {
-		for _, text := range texts {
-			if text != "" {
-				a.Printf("%-9s %s\n", title, ui.OneLine(text))
-			}
-		}
-	}
-	line("Health", cmp.Or(s.GetHealth(), "starting"))
+func (a *app) printStatus(r *berthv1.Resource, s *berthv1.CephStatus) {
+	field := a.Fields(9)
+	field("Health", cmp.Or(s.GetHealth(), "starting"))
 	if reason := r.GetStatus().GetReason(); reason != strings.Join(s.GetProblems(), "; ") {
-		line("Waiting", reason)
+		field("Waiting", reason)
 	}
-	line("Problem", s.GetProblems()...)
-	line("Warning", s.GetWarnings()...)
-	line("Recovery", formatRecovery(s.GetFigures().GetRecovery()))
-	line("Upgrade", s.GetUpgrade())
-	line("Data", storagekind.CephRedundancy(s.GetCopies(), s.GetAcrossRacks()))
-	line("Capacity", formatCapacity(s))
-	line("Monitors", strings.Join(slices.Sorted(maps.Keys(s.GetMonitors())), ", "))
-	line("Files", formatFilesystem(s.GetFilesystem()))
-	line("S3", formatGateways(s))
+	for _, text := range s.GetProblems() {
+		field("Problem", text)
+	}
+	for _, text := range s.GetWarnings() {
+		field("Warning", text)
+	}
+	field("Recovery", formatRecovery(s.GetFigures().GetRecovery()))
+	field("Upgrade", s.GetUpgrade())
+	field("Data", storagekind.CephRedundancy(s.GetCopies(), s.GetAcrossRacks()))
+	field("Capacity", formatCapacity(s))
+	field("Monitors", cli.SortedKeys(s.GetMonitors())...)
+	field("Files", formatFilesystem(s.GetFilesystem()))
+	field("S3", formatGateways(s))
 	var versions []string
 	for _, h := range s.GetHosts() {
 		versions = append(versions, h.GetVersion())
 	}
-	line("Version", strings.TrimPrefix(strings.Join(slices.Compact(slices.Sorted(slices.Values(versions))), ", "), ", "))
-	line("ID", s.GetFsid())
+	field("Version", slices.Compact(slices.Sorted(slices.Values(versions)))...)
+	field("ID", s.GetFsid())
 	a.Printf("\n")
-	return a.Table(diskTable(s))
+	a.Table(diskTable(s))
 }
 
 func formatCapacity(s *berthv1.CephStatus) string {
@@ -164,15 +161,15 @@ func (a *app) disksCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, hosts, func() error {
-				return a.printDisks(hosts, storagekind.CephStatus(stored).GetFsid(), func(*berthv1.HostDisk) string { return "" })
+			return cli.ShowList(a.App, hosts, func() {
+				a.printDisks(hosts, storagekind.CephStatus(stored).GetFsid(), func(*berthv1.HostDisk) string { return "" })
 			})
 		})
 	return a.WithOutput(cmd)
 }
 
 // printDisks prints the disks, and the hosts that cannot join the cluster fsid. action adds to a disk's state.
-func (a *app) printDisks(hosts []*berthv1.HostDisks, fsid string, action func(*berthv1.HostDisk) string) error {
+func (a *app) printDisks(hosts []*berthv1.HostDisks, fsid string, action func(*berthv1.HostDisk) string) {
 	t := ui.NewTable(ui.Column{Title: "HOST"}, ui.Column{Title: "DISK"}, ui.Column{Title: "DEVICE", Drop: 1}, ui.Column{Title: "MODEL", Drop: 2},
 		ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "STATE", Shrink: 24})
 	var warnings []string
@@ -186,9 +183,8 @@ func (a *app) printDisks(hosts []*berthv1.HostDisks, fsid string, action func(*b
 			t.Add(h.GetNodeName(), "-", "", "", "", "no disks")
 		}
 	}
-	err := a.Table(t)
+	a.Table(t)
 	a.Warn(warnings)
-	return err
 }
 
 // obstacle returns why a host cannot join the cluster fsid, or "".

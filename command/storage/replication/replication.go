@@ -92,14 +92,13 @@ func asOf(r *berthv1.ReplicationResponse) string {
 }
 
 func (a *app) command(op operation) *cobra.Command {
-	var yes bool
 	cmd := a.Remote(op.name+" NAME", op.short, op.long, func(ctx context.Context, c *client.Client, args []string) error {
 		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: storagekind.Replication.Name, Name: args[0]})
 		if err != nil {
 			return err
 		}
 		if op.question != "" {
-			if err := a.Confirm(yes, op.question, storagekind.ReplicationSubject(storagekind.Replication.Spec(r))); err != nil {
+			if err := a.Confirm(op.question, storagekind.ReplicationSubject(storagekind.Replication.Spec(r))); err != nil {
 				return err
 			}
 		}
@@ -114,7 +113,7 @@ func (a *app) command(op operation) *cobra.Command {
 		return a.Report(resp, "%s", op.result(subjectOf(resp), resp))
 	})
 	if a.WithOutput(cmd); op.question != "" {
-		cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+		a.WithYes(cmd)
 	}
 	return cmd
 }
@@ -131,13 +130,12 @@ func (a *app) rehearseCommand() *cobra.Command {
 				return err
 			}
 			a.Warn(resp.GetWarnings())
-			return a.Show(resp, func() error {
+			return a.Show(resp, func() {
 				remove := problem.Command("berth vm delete")
 				if resp.GetVm() == "" {
 					remove = "berth volume delete"
 				}
 				a.Suggestf(c.Namespace(), "Created %s%s. End the rehearsal with: %s %s\n", subjectOf(resp), asOf(resp), remove, resp.GetVm()+resp.GetVolume())
-				return nil
 			})
 		})
 	cmd.Flags().StringVar(&q.NewName, "name", "", "`name` of the clone (default: the original's, followed by -rehearsal)")
@@ -148,38 +146,36 @@ func (a *app) rehearseCommand() *cobra.Command {
 func (a *app) listCommand() *cobra.Command {
 	return cli.List(a.App, "list", "List the replications and the age of their copies", "The age is that of the data that a failover would use.", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Resource, error) {
 		return cli.Resources(ctx, c, storagekind.Replication.Name)
-	}, a.print)
+	}, func(all []*berthv1.Resource) { Print(a.App, all) })
 }
 
-func (a *app) print(all []*berthv1.Resource) error {
-	if len(all) == 0 {
-		a.Printf("No replications.\n")
-		return nil
-	}
-	t := ui.NewTable(cli.NamespaceColumn, ui.Column{Title: "NAME"}, ui.Column{Title: "OF", Drop: 1}, ui.Column{Title: "ROLE"},
-		ui.Column{Title: "PEER"}, ui.Column{Title: "COPY AGE"}, ui.Column{Title: "STATUS"})
-	var warnings []string
+// Print prints a table of replications, and then their warnings.
+func Print(a *cli.App, all []*berthv1.Resource) {
+	cli.Table[*berthv1.Resource]{
+		Empty:   "No replications.",
+		Columns: []ui.Column{cli.NamespaceColumn, {Title: "NAME"}, {Title: "OF", Drop: 1}, {Title: "ROLE"}, {Title: "PEER"}, {Title: "COPY AGE"}, {Title: "STATUS"}},
+		Row: func(r *berthv1.Resource) []any {
+			s, age, status := storagekind.ReplicationStatus(r), "-", "ready"
+			if s.GetCopyId() != "" {
+				age = ui.Age(max(time.Since(s.GetCopyTime().AsTime()), 0))
+			}
+			switch {
+			case s.GetDiverged():
+				status = "diverged"
+			case s.GetLate():
+				status = "late"
+			case !r.Ready():
+				status = "waiting"
+			}
+			return []any{a.NamespaceCell(r.GetNamespace()), r.GetName(), storagekind.ReplicationSubject(storagekind.Replication.Spec(r)),
+				cmp.Or(s.GetRole(), "-"), cmp.Or(s.GetPeer(), "-"), age, ui.Status(status)}
+		},
+	}.Print(a, all)
 	for _, r := range all {
-		s, age, status := storagekind.ReplicationStatus(r), "-", "ready"
-		if s.GetCopyId() != "" {
-			age = ui.Age(max(time.Since(s.GetCopyTime().AsTime()), 0))
-		}
-		switch {
-		case s.GetDiverged():
-			status = "diverged"
-		case s.GetLate():
-			status = "late"
-		case !r.Ready():
-			status = "waiting"
-		}
-		t.Add(a.NamespaceCell(r.GetNamespace()), r.GetName(), storagekind.ReplicationSubject(storagekind.Replication.Spec(r)), cmp.Or(s.GetRole(), "-"), cmp.Or(s.GetPeer(), "-"), age, ui.Status(status))
-		for _, text := range append([]string{r.GetStatus().GetReason()}, s.GetWarnings()...) {
+		for _, text := range append([]string{r.GetStatus().GetReason()}, storagekind.ReplicationStatus(r).GetWarnings()...) {
 			if text != "" {
-				warnings = append(warnings, strings.TrimPrefix(a.NamespaceCell(r.GetNamespace())+"/", "/")+r.GetName()+": "+ui.OneLine(text))
+				a.Warn([]string{strings.TrimPrefix(a.NamespaceCell(r.GetNamespace())+"/", "/") + r.GetName() + ": " + ui.OneLine(text)})
 			}
 		}
 	}
-	err := a.Table(t)
-	a.Warn(warnings)
-	return err
 }

@@ -1,8 +1,10 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,43 +23,40 @@ func (a app) list() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a.App, r.GetPeers(), func() error { return a.printPeers(r) })
+			return cli.ShowList(a.App, r.GetPeers(), func() { a.printPeers(r) })
 		})
 	return a.WithOutput(cmd)
 }
 
-func (a app) printPeers(r *berthv1.ListPeersResponse) error {
-	if len(r.GetPeers()) == 0 {
-		a.Note("Region %s has no peers. Create a token for another cluster with: berth peer token REGION", r.GetRegion())
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "REGION"}, ui.Column{Title: "STATE"}, ui.Column{Title: "CONTACT", Drop: 4}, ui.Column{Title: "VERSION", Drop: 6},
-		ui.Column{Title: "SERVERS", Drop: 5}, ui.Column{Title: "NODES", Drop: 1}, ui.Column{Title: "CPU", Drop: 2}, ui.Column{Title: "MEMORY", Drop: 2},
-		ui.Column{Title: "GPUS", Drop: 3}, ui.Column{Title: "EXPORTS", Drop: 7}, ui.Column{Title: "IMPORTS", Drop: 7})
-	for _, p := range r.GetPeers() {
-		var contact, servers, nodes, cpu, memory, gpus string
-		if p.GetRoundTrip() != nil {
-			contact = p.GetRoundTrip().AsDuration().Round(100 * time.Microsecond).String()
-		} else if p.GetContactTime() != nil {
-			contact = ui.Ago(p.GetContactTime(), time.Now())
-		}
-		if h := p.GetHealth(); h != nil {
-			used, total := h.GetAllocated(), h.GetCapacity()
-			servers, nodes = fmt.Sprintf("%d/%d", h.GetAliveServers(), h.GetServers()), fmt.Sprintf("%d/%d", h.GetReadyNodes(), h.GetNodes())
-			cpu, memory = ui.Milli(used.GetCpuMilli())+"/"+ui.Milli(total.GetCpuMilli()), ui.MiB(used.GetMemoryMib())+"/"+ui.MiB(total.GetMemoryMib())
-			if total.GetGpuMilli() > 0 {
-				gpus = ui.Milli(used.GetGpuMilli()) + "/" + ui.Milli(total.GetGpuMilli())
+func (a app) printPeers(r *berthv1.ListPeersResponse) {
+	cli.Table[*berthv1.Peer]{
+		EmptyNote: fmt.Sprintf("Region %s has no peers. Create a token for another cluster with: berth peer token REGION", r.GetRegion()),
+		Columns: []ui.Column{{Title: "REGION"}, {Title: "STATE"}, {Title: "CONTACT", Drop: 4}, {Title: "VERSION", Drop: 6},
+			{Title: "SERVERS", Drop: 5}, {Title: "NODES", Drop: 1}, {Title: "CPU", Drop: 2}, {Title: "MEMORY", Drop: 2},
+			{Title: "GPUS", Drop: 3}, {Title: "EXPORTS", Drop: 7}, {Title: "IMPORTS", Drop: 7}},
+		Row: func(p *berthv1.Peer) []any {
+			var contact, servers, nodes, cpu, memory, gpus string
+			if p.GetRoundTrip() != nil {
+				contact = p.GetRoundTrip().AsDuration().Round(100 * time.Microsecond).String()
+			} else if p.GetContactTime() != nil {
+				contact = ui.Ago(p.GetContactTime())
 			}
-		}
-		t.Add(p.GetRegion(), ui.Status(p.GetState()), contact, p.GetHealth().GetVersion(), servers, nodes, cpu, memory, gpus, p.GetExports(), p.GetImports())
-	}
-	err := a.Table(t)
+			if h := p.GetHealth(); h != nil {
+				used, total := h.GetAllocated(), h.GetCapacity()
+				servers, nodes = fmt.Sprintf("%d/%d", h.GetAliveServers(), h.GetServers()), fmt.Sprintf("%d/%d", h.GetReadyNodes(), h.GetNodes())
+				cpu, memory = ui.Milli(used.GetCpuMilli())+"/"+ui.Milli(total.GetCpuMilli()), ui.MiB(used.GetMemoryMib())+"/"+ui.MiB(total.GetMemoryMib())
+				if total.GetGpuMilli() > 0 {
+					gpus = ui.Milli(used.GetGpuMilli()) + "/" + ui.Milli(total.GetGpuMilli())
+				}
+			}
+			return []any{p.GetRegion(), ui.Status(p.GetState()), contact, p.GetHealth().GetVersion(), servers, nodes, cpu, memory, gpus, p.GetExports(), p.GetImports()}
+		},
+	}.Print(a.App, r.GetPeers())
 	for _, p := range r.GetPeers() {
 		if p.GetReason() != "" {
 			a.Printf("%s: %s\n", p.GetRegion(), ui.OneLine(p.GetReason()))
 		}
 	}
-	return err
 }
 
 func (a app) services() *cobra.Command {
@@ -68,23 +67,16 @@ func (a app) services() *cobra.Command {
 		}, a.printImports)
 }
 
-func (a app) printImports(imports []*berthv1.Import) error {
-	if len(imports) == 0 {
-		a.Note("No peer exports a service to namespace %s.", a.Client.Namespace())
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "PORT"}, ui.Column{Title: "PROTOCOL"}, ui.Column{Title: "STATUS"}, ui.Column{Title: "FAILOVER", Drop: 1})
-	unserved := false
-	for _, i := range imports {
-		ports := strings.ReplaceAll(strings.Trim(fmt.Sprint(i.GetPorts()), "[]"), " ", ",")
-		if ports == "" {
-			ports, unserved = "-", true
-		}
-		t.Add(i.GetDnsName(), ports, i.GetProtocol(), ui.Status(map[bool]string{true: "ready", false: "not ready"}[i.GetAvailable()]), strings.Join(i.GetFailover(), ","))
-	}
-	err := a.Table(t)
-	if unserved {
+func (a app) printImports(imports []*berthv1.Import) {
+	cli.Table[*berthv1.Import]{
+		EmptyNote: "No peer exports a service to namespace " + a.Client.Namespace() + ".",
+		Columns:   []ui.Column{{Title: "NAME"}, {Title: "PORT"}, {Title: "PROTOCOL"}, {Title: "STATUS"}, {Title: "FAILOVER", Drop: 1}},
+		Row: func(i *berthv1.Import) []any {
+			ports := strings.ReplaceAll(strings.Trim(fmt.Sprint(i.GetPorts()), "[]"), " ", ",")
+			return []any{i.GetDnsName(), cmp.Or(ports, "-"), i.GetProtocol(), ui.Status(map[bool]string{true: "ready", false: "not ready"}[i.GetAvailable()]), strings.Join(i.GetFailover(), ",")}
+		},
+	}.Print(a.App, imports)
+	if slices.ContainsFunc(imports, func(i *berthv1.Import) bool { return len(i.GetPorts()) == 0 }) {
 		a.Note("A name without a port does not resolve, because this cluster has no gateway. Create one by applying: peer_gateway \"main\" {}")
 	}
-	return err
 }

@@ -48,10 +48,9 @@ func (a app) token() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Show(r, func() error {
+			return a.Show(r, func() {
 				a.Printf("%s\n", r.GetSecret())
 				a.Note("Use this token within %s in region %s, with: berth peer join TOKEN\nThat cluster will connect to %s.", ttl, args[0], strings.Join(r.GetAddresses(), ", "))
-				return nil
 			})
 		})
 	cmd.Flags().DurationVar(&ttl, "ttl", time.Hour, "lifetime of the token, at most 168h")
@@ -89,14 +88,13 @@ func (a app) join() *cobra.Command {
 }
 
 func (a app) end() *cobra.Command {
-	var yes bool
 	cmd := a.Remote("delete REGION", "Delete a peering",
 		"Deletes the peer's trust bundle and services, and closes its connections. The peer is notified if the link works. Only a new token restores the peering.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			get := &berthv1.GetResourceRequest{Kind: traffickind.Peering.Name, Name: args[0]}
 			r, err := c.Resources.GetResource(ctx, get)
 			if err == nil {
-				err = a.Confirm(yes, "End the peering with %s?", args[0])
+				err = a.Confirm("End the peering with %s?", args[0])
 			}
 			if err != nil {
 				return err
@@ -115,6 +113,5 @@ func (a app) end() *cobra.Command {
 			}
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	return cmd
+	return a.WithYes(cmd)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -42,12 +41,8 @@ func allocStatus(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, allocs, func() error {
-				if len(allocs) == 0 {
-					a.Printf("No allocations in namespace %s.\n", c.Namespace())
-					return nil
-				}
-				return a.PrintAllocs(allocs, long, true)
+			return cli.ShowList(a, allocs, func() {
+				a.PrintAllocs(allocs, long, true)
 			})
 		})
 	cli.RegisterFilter(cmd, &filter, `status == "running"`)
@@ -62,15 +57,17 @@ func ShowAlloc(ctx context.Context, a *cli.App, c *client.Client, id string) err
 	if err != nil {
 		return err
 	}
-	return a.Show(alloc, func() error {
-		printAlloc(a, alloc, NodesOfPorts(ctx, c.Nodes, alloc)[alloc.GetId()])
-		printDiskUsage(ctx, a, c.Allocs, alloc)
-		s, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: alloc.GetId()})
-		if err != nil {
-			return err
-		}
-		return traffic.PrintAllocServices(a, s.GetInstances())
-	})
+	if a.Structured() {
+		return a.Show(alloc, nil)
+	}
+	printAlloc(a, alloc, NodesOfPorts(ctx, c.Nodes, alloc)[alloc.GetId()])
+	printDiskUsage(ctx, a, c.Allocs, alloc)
+	s, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: alloc.GetId()})
+	if err != nil {
+		return err
+	}
+	traffic.PrintAllocServices(a, s.GetInstances())
+	return nil
 }
 
 func printAlloc(a *cli.App, alloc *berthv1.Alloc, node *berthv1.Node) {
@@ -79,7 +76,7 @@ func printAlloc(a *cli.App, alloc *berthv1.Alloc, node *berthv1.Node) {
 	if r := alloc.GetStatusReason(); r != "" {
 		a.Printf(" (%s)", ui.OneLine(r))
 	}
-	a.Printf("\nid %s  on %s  placed %s\n", alloc.GetId(), cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.Ago(alloc.GetCreateTime(), time.Now()))
+	a.Printf("\nid %s  on %s  placed %s\n", alloc.GetId(), cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.Ago(alloc.GetCreateTime()))
 	if n := alloc.GetAttempt(); n > 0 {
 		a.Printf("member of a gang, attempt %d\n", n)
 	}
@@ -91,7 +88,7 @@ func printAlloc(a *cli.App, alloc *berthv1.Alloc, node *berthv1.Node) {
 		a.Printf("best effort: %s + %s that other work does not use\n", ui.Millicores(b.GetCpuMilli()), ui.MiB(b.GetMemoryMib()))
 	}
 	if h := alloc.GetHealth(); h != berthv1.Alloc_undecided {
-		a.Printf("became %s %s\n", a.Status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
+		a.Printf("became %s %s\n", a.Status(h.String()), ui.Ago(alloc.GetHealthTime()))
 	}
 	if alloc.GetDesired() != berthv1.Alloc_run {
 		label := "desired status " + alloc.GetDesired().String()
@@ -111,7 +108,7 @@ func printAlloc(a *cli.App, alloc *berthv1.Alloc, node *berthv1.Node) {
 		a.Printf("replaced by %s\n", ui.ShortID(n))
 	}
 	if at := cli.RescheduleTime(alloc); at != nil {
-		a.Printf("will be rescheduled %s, after %s\n", ui.Ago(at, time.Now()), ui.Count(len(alloc.GetReschedules()), "previous attempt"))
+		a.Printf("will be rescheduled %s, after %s\n", ui.Ago(at), ui.Count(len(alloc.GetReschedules()), "previous attempt"))
 	}
 	for _, g := range alloc.GetAssignment().GetAttachments() {
 		a.Printf("network %s  %s  %s\n", g.GetNetwork(), strings.Join(g.GetAddresses(), " "), g.GetMac())
@@ -168,7 +165,7 @@ func printTask(a *cli.App, t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 		a.Printf("  granted %s\n", g)
 	}
 	for _, e := range t.GetEvents() {
-		a.Printf("  %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), follow.FormatEvent(e))
+		a.Printf("  %-9s  %s\n", ui.Ago(e.GetTime()), follow.FormatEvent(e))
 	}
 }
 
@@ -209,15 +206,13 @@ func formatGrant(g *berthv1.TaskGrant) string {
 }
 
 func allocStop(a *cli.App) *cobra.Command {
-	var detach, reschedule, force, yes bool
+	var detach, reschedule, force bool
 	cmd := a.Remote("stop ALLOC", "Stop an allocation and let its job replace it",
 		"To avoid a replacement, stop the job or scale it down instead.\nWith -force, an allocation on a node that is down is marked as terminated, "+
 			"which lets a stateful group start its replacement. First make sure that the allocation is no longer running.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			if force {
-				if err := a.Confirm(yes, "Are you sure that %s is no longer running?", args[0]); err != nil {
-					return err
-				}
+			if err := a.ConfirmIf(force, "Are you sure that %s is no longer running?", args[0]); err != nil {
+				return err
 			}
 			r, err := c.Allocs.StopAlloc(ctx, &berthv1.StopAllocRequest{AllocId: args[0], Reschedule: reschedule, Force: force})
 			if err != nil {
@@ -237,7 +232,7 @@ func allocStop(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the evaluation")
 	cmd.Flags().BoolVar(&reschedule, "reschedule", false, "place the replacement on another node, if one has capacity")
 	cmd.Flags().BoolVar(&force, "force", false, "mark an allocation on a node that is down as terminated; asks for confirmation")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.ValidArgsFunction = a.CompleteAllocs
 	return cmd
 }

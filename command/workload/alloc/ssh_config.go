@@ -39,7 +39,7 @@ func sshHostFor(a *cli.App, f *sshFlags, user string) (*sshHost, error) {
 		return nil, fmt.Errorf("finding the berth program: %w", err)
 	}
 	variables := a.Flags.Variables(a.Getenv)
-	host := &sshHost{name: f.hostName(cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default"), variables[cli.Environment["context"]])}
+	host := &sshHost{name: f.hostName(a.SelectedNamespace(), variables[cli.Environment["context"]])}
 	state := cmp.Or(a.Getenv("XDG_STATE_HOME"), filepath.Join(a.Getenv("HOME"), ".local", "state"))
 	if !filepath.IsAbs(state) {
 		return nil, problem.New(problem.Invalid, "", "cannot store host keys: there is no home directory").WithRemedy("set HOME or XDG_STATE_HOME")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"path"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -74,13 +73,13 @@ func allocFS(a *cli.App) *cobra.Command {
 			}
 			switch {
 			case stat:
-				return a.Show(info, func() error { return printFiles(a, []*berthv1.FileInfo{info}) })
+				return a.Show(info, func() { printFiles(a, []*berthv1.FileInfo{info}) })
 			case info.GetIsDir():
 				r, err := c.Allocs.ListFiles(ctx, &berthv1.ListFilesRequest{AllocId: args[0], Path: name})
 				if err != nil {
 					return err
 				}
-				return cli.ShowList(a, r.GetFiles(), func() error { return printFiles(a, r.GetFiles()) })
+				return cli.ShowList(a, r.GetFiles(), func() { printFiles(a, r.GetFiles()) })
 			}
 			err = c.ReadFile(ctx, &berthv1.ReadFileRequest{AllocId: args[0], Path: name, Follow: follow}, a.Out)
 			if ctx.Err() != nil && follow {
@@ -94,8 +93,8 @@ func allocFS(a *cli.App) *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-func printFiles(a *cli.App, files []*berthv1.FileInfo) error {
-	return cli.Table[*berthv1.FileInfo]{
+func printFiles(a *cli.App, files []*berthv1.FileInfo) {
+	cli.Table[*berthv1.FileInfo]{
 		Empty:   "The directory is empty.",
 		Columns: []ui.Column{{Title: "MODE", Drop: 2}, {Title: "SIZE", Right: true}, {Title: "MODIFIED", Drop: 1}, {Title: "NAME"}},
 		Row: func(f *berthv1.FileInfo) []any {
@@ -103,7 +102,7 @@ func printFiles(a *cli.App, files []*berthv1.FileInfo) error {
 			if f.GetIsDir() {
 				name = strings.TrimSuffix(name, "/") + "/"
 			}
-			return []any{f.GetMode(), bytesize.Format(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime(), time.Now()), name}
+			return []any{f.GetMode(), bytesize.Format(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime()), name}
 		},
 	}.Print(a, files)
 }

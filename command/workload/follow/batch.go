@@ -137,7 +137,7 @@ func printRetries(a *cli.App, allocs []*berthv1.Alloc, printed map[string]bool) 
 			continue
 		}
 		if at := cli.RescheduleTime(alloc); at != nil {
-			once(alloc.GetId(), FormatFailure(alloc)+"; rescheduling "+ui.Ago(at, time.Now()))
+			once(alloc.GetId(), FormatFailure(alloc)+"; rescheduling "+ui.Ago(at))
 		} else if next := alloc.GetNextAlloc(); next != "" {
 			once(alloc.GetId(), FormatFailure(alloc)+"; rescheduled as "+ui.ShortID(next))
 		}

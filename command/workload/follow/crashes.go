@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -84,7 +85,7 @@ func (f *Follower) isHopeless(s Observation) bool {
 		return false
 	}
 	alloc := s.Allocs[i]
-	strategy := cli.FirstNonNil(f.Job.GroupNamed(alloc.GetGroup()).GetUpdate(), f.Job.GetUpdate())
+	strategy := cmp.Or(f.Job.GroupNamed(alloc.GetGroup()).GetUpdate(), f.Job.GetUpdate())
 	if strategy.GetAutoRevert() && f.Version > 1 {
 		return false
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -71,7 +70,7 @@ func printTaskEvents(a *cli.App, t *berthv1.TaskState) {
 	}
 	a.Printf("  task %s, last events\n", t.GetTask())
 	for _, e := range events {
-		a.Printf("    %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), FormatEvent(e))
+		a.Printf("    %-9s  %s\n", ui.Ago(e.GetTime()), FormatEvent(e))
 	}
 }
 
@@ -180,23 +179,18 @@ func WatchStop(ctx context.Context, a *cli.App, c *client.Client, job string, pu
 // watchAllocs calls onChange with a job's allocations after every change, until onChange returns
 // true.
 func watchAllocs(ctx context.Context, c *client.Client, job string, onChange func([]*berthv1.Alloc) bool) error {
-	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
+	return cli.Watch(ctx, func(index uint64, wait *durationpb.Duration, header grpc.CallOption) (bool, error) {
 		allocs, err := cli.Collect(func(token string) ([]*berthv1.Alloc, string, error) {
-			req := &berthv1.ListAllocsRequest{Job: job, PageToken: token}
+			req, options := &berthv1.ListAllocsRequest{Job: job, PageToken: token}, []grpc.CallOption(nil)
 			if token == "" {
-				req.Index, req.Wait = index, wait
+				req.Index, req.Wait, options = index, wait, []grpc.CallOption{header}
 			}
-			var md metadata.MD
-			r, err := c.Allocs.ListAllocs(ctx, req, grpc.Header(&md))
-			if token == "" {
-				header = md
-			}
+			r, err := c.Allocs.ListAllocs(ctx, req, options...)
 			return r.GetAllocs(), r.GetNextPageToken(), err
 		})
 		if err != nil {
-			return 0, false, err
+			return false, err
 		}
-		return client.FreshnessOf(header).Index, onChange(allocs), nil
+		return onChange(allocs), nil
 	})
 }

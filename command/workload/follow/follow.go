@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -193,17 +192,16 @@ func (f *Follower) poll(ctx context.Context, observations chan<- Observation) {
 // WatchJob calls onChange with the state of a job after every change, until onChange returns true.
 func WatchJob(ctx context.Context, c *client.Client, job *berthv1.Job, onChange func(Observation) bool) error {
 	namespace, name := job.GetNamespace(), job.GetName()
-	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: name, Index: index, Wait: wait}, grpc.Header(&header))
+	return cli.Watch(ctx, func(index uint64, wait *durationpb.Duration, header grpc.CallOption) (bool, error) {
+		s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: name, Index: index, Wait: wait}, header)
 		if err != nil {
-			return 0, false, err
+			return false, err
 		}
 		allocs, err := JobAllocs(ctx, c, namespace, name)
 		if err != nil {
-			return 0, false, err
+			return false, err
 		}
-		return client.FreshnessOf(header).Index, onChange(Observation{Status: s, Allocs: allocs}), nil
+		return onChange(Observation{Status: s, Allocs: allocs}), nil
 	})
 }
 
@@ -359,6 +357,6 @@ func (f *Follower) reportBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool
 // mayFinish reports whether a group of a service has a task that is restarted only if it fails.
 func mayFinish(g *berthv1.Group) bool {
 	return slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
-		return cli.FirstNonNil(t.GetRestart(), g.GetRestart()).GetOn() == "failure"
+		return cmp.Or(t.GetRestart(), g.GetRestart()).GetOn() == "failure"
 	})
 }

@@ -40,7 +40,7 @@ func listCommand(a *cli.App) *cobra.Command {
 			for _, s := range sessions {
 				items = append(items, s.structured())
 			}
-			return cli.ShowList(a, items, func() error { return printSessions(a, sessions) })
+			return cli.ShowList(a, items, func() { printSessions(a, sessions) })
 		})
 	return a.WithOutput(cmd)
 }
@@ -112,28 +112,26 @@ func (s listed) structured() *structpb.Struct {
 	return item
 }
 
-func printSessions(a *cli.App, sessions []listed) error {
-	if len(sessions) == 0 {
-		a.Printf("No sessions. Start one with: berth shell -name NAME\n")
-		return nil
-	}
-	t := ui.NewTable(cli.NamespaceColumn, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "USER", Shrink: 8}, ui.Column{Title: "STATE"},
-		ui.Column{Title: "GPUS", Right: true}, ui.Column{Title: "NODE", Drop: 2}, ui.Column{Title: "CLIENTS", Right: true, Drop: 3},
-		ui.Column{Title: "RESTARTS", Right: true, Drop: 1}, ui.Column{Title: "AGE", Right: true, Drop: 4}, ui.Column{Title: "IDLE STOP"})
-	for _, s := range sessions {
-		clients, stop := "-", "-"
-		if s.status != nil {
-			clients, stop = fmt.Sprint(s.status.GetClients()), "never"
-		}
-		if deadline := s.status.GetIdleDeadline(); deadline != nil {
-			left := max(0, time.Until(deadline.AsTime())).Round(time.Second)
-			if left > time.Minute {
-				left = left.Round(time.Minute)
+func printSessions(a *cli.App, sessions []listed) {
+	cli.Table[listed]{
+		Empty: "No sessions. Start one with: berth shell -name NAME",
+		Columns: []ui.Column{cli.NamespaceColumn, {Title: "NAME", Shrink: 12}, {Title: "USER", Shrink: 8}, {Title: "STATE"},
+			{Title: "GPUS", Right: true}, {Title: "NODE", Drop: 2}, {Title: "CLIENTS", Right: true, Drop: 3},
+			{Title: "RESTARTS", Right: true, Drop: 1}, {Title: "AGE", Right: true, Drop: 4}, {Title: "IDLE STOP"}},
+		Row: func(s listed) []any {
+			clients, stop := "-", "-"
+			if s.status != nil {
+				clients, stop = fmt.Sprint(s.status.GetClients()), "never"
 			}
-			stop = "in " + tasktool.FormatDuration(left)
-		}
-		t.Add(a.NamespaceCell(s.job.GetNamespace()), s.job.GetName(), cmp.Or(ui.OneLine(s.job.ChargedUser().GetName()), "-"), s.state(), fmt.Sprint(s.gpus()),
-			cmp.Or(s.alloc.GetNodeName(), "-"), clients, fmt.Sprint(s.restarts), ui.Age(time.Since(s.job.GetSubmitTime().AsTime())), stop)
-	}
-	return a.Table(t)
+			if deadline := s.status.GetIdleDeadline(); deadline != nil {
+				left := max(0, time.Until(deadline.AsTime())).Round(time.Second)
+				if left > time.Minute {
+					left = left.Round(time.Minute)
+				}
+				stop = "in " + tasktool.FormatDuration(left)
+			}
+			return []any{a.NamespaceCell(s.job.GetNamespace()), s.job.GetName(), cmp.Or(ui.OneLine(s.job.ChargedUser().GetName()), "-"), s.state(), s.gpus(),
+				cmp.Or(s.alloc.GetNodeName(), "-"), clients, s.restarts, ui.Age(time.Since(s.job.GetSubmitTime().AsTime())), stop}
+		},
+	}.Print(a, sessions)
 }

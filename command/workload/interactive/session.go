@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -101,18 +100,17 @@ func (s *session) idleNote() string {
 // watch calls visit with the job's latest allocation, which may be nil, after each change and at least every
 // queueInterval. It outlasts outages of the servers.
 func (s *session) watch(ctx context.Context, visit func(*berthv1.Alloc) (done bool, err error)) error {
-	return client.Watch(ctx, func(index uint64, _ *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		r, err := s.client.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Job: s.job.GetName(), Index: index, Wait: durationpb.New(queueInterval)}, grpc.Header(&header))
+	return cli.Watch(ctx, func(index uint64, _ *durationpb.Duration, header grpc.CallOption) (bool, error) {
+		r, err := s.client.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Job: s.job.GetName(), Index: index, Wait: durationpb.New(queueInterval)}, header)
 		done := false
 		if err == nil {
 			s.restarts = restartsOf(s.job, r.GetAllocs())
 			done, err = visit(latestAlloc(s.job, r.GetAllocs()))
 		}
 		if problem.Is(err, problem.Unavailable) && ctx.Err() == nil {
-			return index, false, nil
+			return false, nil
 		}
-		return client.FreshnessOf(header).Index, done, err
+		return done, err
 	})
 }
 

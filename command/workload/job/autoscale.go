@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
@@ -19,7 +18,7 @@ func showScalingStatus(ctx context.Context, a *cli.App, c *client.Client, job st
 	if err != nil {
 		return err
 	}
-	return a.Show(r, func() error {
+	return a.Show(r, func() {
 		if len(r.GetDecisions()) == 0 {
 			a.Printf("Job %s has no running group with scaling targets or schedules.\n", job)
 		}
@@ -37,12 +36,11 @@ func showScalingStatus(ctx context.Context, a *cli.App, c *client.Client, job st
 			if !e.GetAutomatic() {
 				reason = strings.TrimSuffix("berth job scale: "+reason, ": ")
 			}
-			a.Printf("  %s  %s  %d -> %d%s  %s\n", ui.Ago(e.GetTime(), time.Now()), e.GetGroup(), e.GetPrevious(), e.GetCount(), formatStandbyCount(e.GetStandbyCount()), reason)
+			a.Printf("  %s  %s  %d -> %d%s  %s\n", ui.Ago(e.GetTime()), e.GetGroup(), e.GetPrevious(), e.GetCount(), formatStandbyCount(e.GetStandbyCount()), reason)
 			for _, in := range e.GetInputs() {
 				a.Printf("    %s\n", a.Paint(ui.Faint, formatScalingInput(in)))
 			}
 		}
-		return nil
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 
 // StopCommand returns `berth job stop`.
 func StopCommand(a *cli.App) *cobra.Command {
-	var purge, children, yes, detach bool
+	var purge, children, detach bool
 	cmd := a.Remote("stop JOB", "Stop a job",
 		"Stops all allocations of the job. The job and its history are kept until they are garbage-collected. To start the job again, run `berth job start`. "+
 			"With -purge, the job is also deleted, after confirmation.\n"+
@@ -28,7 +28,7 @@ func StopCommand(a *cli.App) *cobra.Command {
 			}
 			if purge && storage.DiskRetention(job) == 0 {
 				storage.WarnJobDisks(a, job, "recycles")
-				if err := a.Confirm(yes, "Permanently delete job %s and its history?", args[0]); err != nil {
+				if err := a.Confirm("Permanently delete job %s and its history?", args[0]); err != nil {
 					return err
 				}
 			}
@@ -45,7 +45,7 @@ func StopCommand(a *cli.App) *cobra.Command {
 		})
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the job and its history")
 	cmd.Flags().BoolVar(&children, "children", false, "also stop the job's periodic or dispatched runs")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	a.WithYes(cmd)
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the allocations to stop")
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return cmd
@@ -111,7 +111,7 @@ func showScalingEvents(ctx context.Context, a *cli.App, c *client.Client, job st
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, r.GetEvents(), func() error { return printScaling(a, r.GetEvents()) })
+	return cli.ShowList(a, r.GetEvents(), func() { printScaling(a, r.GetEvents()) })
 }
 
 // checkFlag is -check-index, which makes a write conditional on the job's revision.
@@ -132,7 +132,7 @@ func jobEval(a *cli.App) *cobra.Command {
 				return nil, err
 			}
 			return c.WaitEvaluation(ctx, r.GetEvaluationId())
-		}, func(e *berthv1.Evaluation) error { queue.PrintEvaluation(a, e); return nil })
+		}, func(e *berthv1.Evaluation) { queue.PrintEvaluation(a, e) })
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return cmd
 }

@@ -3,10 +3,7 @@ package job
 import (
 	"cmp"
 	"context"
-	"io"
-	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -64,16 +61,7 @@ func readPayload(a *cli.App, name string) ([]byte, error) {
 	if name == "" {
 		return nil, nil
 	}
-	in := a.In
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, problem.New(problem.Invalid, "-payload", "cannot read the payload: %w", ui.PathCause(err))
-		}
-		defer f.Close()
-		in = f
-	}
-	data, err := io.ReadAll(io.LimitReader(in, maxPayload))
+	data, err := a.ReadInput(name, maxPayload)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "-payload", "cannot read the payload: %w", ui.PathCause(err))
 	}
@@ -153,7 +141,7 @@ func printParent(a *cli.App, job *berthv1.Job, s *berthv1.JobStatus) {
 }
 
 // printChildren prints a job's schedule and runs.
-func printChildren(a *cli.App, s *berthv1.JobStatus) error {
+func printChildren(a *cli.App, s *berthv1.JobStatus) {
 	j := s.GetJob()
 	if j.GetSchedule() != nil {
 		a.Printf("schedule %s  %s  next %s\n", strings.Join(j.GetSchedule().GetCrons(), ", "), cmp.Or(j.GetSchedule().GetTimeZone(), "UTC"), cli.LocalTime(s.GetNextScheduled()))
@@ -162,29 +150,27 @@ func printChildren(a *cli.App, s *berthv1.JobStatus) error {
 		}
 	}
 	if !j.IsParent() && len(s.GetChildren()) == 0 {
-		return nil
+		return
 	}
 	a.Printf("runs: %d pending, %d running, %d finished\n", s.GetChildrenPending(), s.GetChildrenRunning(), s.GetChildrenDead())
-	if len(s.GetChildren()) == 0 {
-		return nil
-	}
-	a.Printf("\n")
-	t := ui.NewTable(ui.Column{Title: "RUN", Shrink: 12}, ui.Column{Title: "STATUS"}, ui.Column{Title: "RUNNING", Right: true, Drop: 2}, ui.Column{Title: "COMPLETE", Right: true}, ui.Column{Title: "FAILED", Right: true}, ui.Column{Title: "STARTED", Drop: 1})
-	for _, child := range s.GetChildren() {
-		var sum berthv1.GroupSummary
-		for _, g := range child.GetGroups() {
-			sum.Running, sum.Complete, sum.Failed = sum.Running+g.GetRunning(), sum.Complete+g.GetComplete(), sum.Failed+g.GetFailed()
-		}
-		t.Add(child.GetName(), ui.Status(cli.JobStatusText(child.GetStatus(), child.GetStopped(), child.GetFailed())), sum.GetRunning(), sum.GetComplete(), nonZero(sum.GetFailed()), ui.Ago(child.GetSubmitTime(), time.Now()))
-	}
-	return a.Table(t)
+	cli.Table[*berthv1.JobSummary]{
+		Columns: []ui.Column{{Title: "RUN", Shrink: 12}, {Title: "STATUS"}, {Title: "RUNNING", Right: true, Drop: 2}, {Title: "COMPLETE", Right: true}, {Title: "FAILED", Right: true}, {Title: "STARTED", Drop: 1}},
+		Row: func(child *berthv1.JobSummary) []any {
+			var sum berthv1.GroupSummary
+			for _, g := range child.GetGroups() {
+				sum.Running, sum.Complete, sum.Failed = sum.Running+g.GetRunning(), sum.Complete+g.GetComplete(), sum.Failed+g.GetFailed()
+			}
+			return []any{child.GetName(), ui.Status(cli.JobStatusText(child.GetStatus(), child.GetStopped(), child.GetFailed())), sum.GetRunning(), sum.GetComplete(), nonZero(sum.GetFailed()), ui.Ago(child.GetSubmitTime())}
+		},
+	}.Section(a, s.GetChildren())
 }
 
 // printScaling prints a job's scaling history.
-func printScaling(a *cli.App, events []*berthv1.ScalingEvent) error {
-	t := ui.NewTable(ui.Column{Title: "GROUP"}, ui.Column{Title: "FROM", Right: true}, ui.Column{Title: "TO", Right: true}, ui.Column{Title: "VERSION", Right: true, Drop: 1}, ui.Column{Title: "WHEN"}, ui.Column{Title: "REASON", Shrink: 10})
-	for _, e := range events {
-		t.Add(e.GetGroup(), e.GetPrevious(), e.GetCount(), e.GetJobVersion(), ui.Ago(e.GetTime(), time.Now()), ui.OneLine(e.GetReason()))
-	}
-	return a.Table(t)
+func printScaling(a *cli.App, events []*berthv1.ScalingEvent) {
+	cli.Table[*berthv1.ScalingEvent]{
+		Columns: []ui.Column{{Title: "GROUP"}, {Title: "FROM", Right: true}, {Title: "TO", Right: true}, {Title: "VERSION", Right: true, Drop: 1}, {Title: "WHEN"}, {Title: "REASON", Shrink: 10}},
+		Row: func(e *berthv1.ScalingEvent) []any {
+			return []any{e.GetGroup(), e.GetPrevious(), e.GetCount(), e.GetJobVersion(), ui.Ago(e.GetTime()), e.GetReason()}
+		},
+	}.Print(a, events)
 }

@@ -3,11 +3,9 @@ package job
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -35,15 +33,15 @@ func deploymentList(a *cli.App) *cobra.Command {
 	var job, filter string
 	cmd := cli.List(a, "list", "List deployments", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Deployment, error) {
 		return client.All(ctx, c.Deployments.ListDeployments, &berthv1.ListDeploymentsRequest{Job: job, Filter: filter}, (*berthv1.ListDeploymentsResponse).GetDeployments)
-	}, func(list []*berthv1.Deployment) error {
-		return cli.Table[*berthv1.Deployment]{
+	}, func(list []*berthv1.Deployment) {
+		cli.Table[*berthv1.Deployment]{
 			Empty: fmt.Sprintf("No deployments in namespace %s. Only jobs with an update block have deployments.", a.Client.Namespace()),
 			Columns: []ui.Column{{Title: "DEPLOYMENT"}, {Title: "JOB", Shrink: 8}, cli.NamespaceColumn, {Title: "VERSION", Right: true},
 				{Title: "STATUS"}, {Title: "HEALTHY", Right: true}, {Title: "STARTED", Drop: 2}, {Title: "REASON", Shrink: 8, Drop: 1}},
 			Row: func(d *berthv1.Deployment) []any {
 				healthy, desired := deploymentTotals(d)
 				return []any{ui.ShortID(d.GetId()), d.GetJob(), a.NamespaceCell(d.GetNamespace()), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
-					ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason()}
+					ui.Ago(d.GetCreateTime()), d.GetStatusReason()}
 			},
 		}.Print(a, list)
 	})
@@ -72,56 +70,44 @@ func deploymentStatus(a *cli.App) *cobra.Command {
 			if monitor {
 				return monitorDeployment(ctx, a, c, d)
 			}
-			return a.Show(d, func() error { return printDeployment(a, d) })
+			return a.Show(d, func() { printDeployment(a, d) })
 		})
 	cmd.Flags().BoolVar(&monitor, "monitor", false, "wait until the deployment finishes")
 	cmd.ValidArgsFunction = completeDeployments(a)
 	return a.WithOutput(cmd)
 }
 
-func printDeployment(a *cli.App, d *berthv1.Deployment) error {
+func printDeployment(a *cli.App, d *berthv1.Deployment) {
 	status := d.GetStatus().String()
 	a.Printf("%s v%d  %s", a.Paint(ui.Bold, d.GetJob()), d.GetJobVersion(), a.Status(status))
 	if r := d.GetStatusReason(); r != "" {
 		a.Printf(" (%s)", ui.OneLine(r))
 	}
-	a.Printf("\nid %s  started %s\n\n", d.GetId(), ui.Ago(d.GetCreateTime(), time.Now()))
-	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
-	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("DESIRED", 0), number("PLACED", 3), number("HEALTHY", 0), number("UNHEALTHY", 2),
-		number("CANARIES", 1), ui.Column{Title: "PROMOTED", Drop: 4}, ui.Column{Title: "DEADLINE", Drop: 5})
+	a.Printf("\nid %s  started %s\n\n", d.GetId(), ui.Ago(d.GetCreateTime()))
+	cli.Table[*berthv1.DeploymentGroup]{
+		Columns: []ui.Column{{Title: "GROUP", Shrink: 8}, ui.Number("DESIRED", 0), ui.Number("PLACED", 3), ui.Number("HEALTHY", 0), ui.Number("UNHEALTHY", 2),
+			ui.Number("CANARIES", 1), {Title: "PROMOTED", Drop: 4}, {Title: "DEADLINE", Drop: 5}},
+		Row: func(g *berthv1.DeploymentGroup) []any {
+			promoted := "-"
+			if g.GetPromoted() || g.GetCanaries() > 0 {
+				promoted = ui.YesNo(g.GetPromoted())
+			}
+			return []any{g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), nonZero(g.GetUnhealthy()), g.GetCanaries(), promoted, ui.Ago(g.GetProgressBy())}
+		},
+	}.Print(a, d.GetGroups())
 	for _, g := range d.GetGroups() {
-		promoted := "-"
-		switch {
-		case g.GetPromoted():
-			promoted = "yes"
-		case g.GetCanaries() > 0:
-			promoted = "no"
-		}
-		deadline := "-"
-		if g.GetProgressBy() != nil {
-			deadline = ui.Ago(g.GetProgressBy(), time.Now())
-		}
-		t.Add(g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), nonZero(g.GetUnhealthy()), g.GetCanaries(), promoted, deadline)
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
-	for _, g := range d.GetGroups() {
-		if err := printTrafficStep(a, g); err != nil {
-			return err
-		}
+		printTrafficStep(a, g)
 	}
 	if line := follow.PendingAction(d); line != "" && d.Active() {
 		a.Printf("\n%s\n", line)
 	}
-	return nil
 }
 
 // printTrafficStep prints the figures of a group's canaries and stable instances, if there are any.
-func printTrafficStep(a *cli.App, g *berthv1.DeploymentGroup) error {
+func printTrafficStep(a *cli.App, g *berthv1.DeploymentGroup) {
 	step := g.GetTraffic()
 	if step == nil {
-		return nil
+		return
 	}
 	outcome := ""
 	if step.GetPassed() {
@@ -138,7 +124,7 @@ func printTrafficStep(a *cli.App, g *berthv1.DeploymentGroup) error {
 	}
 	add("canary", step.GetCanary())
 	add("stable", step.GetStable())
-	return a.Table(t)
+	a.Table(t)
 }
 
 // monitorDeployment displays a deployment's progress until it finishes.
@@ -147,11 +133,10 @@ func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, d *ber
 	if !a.Structured() {
 		a.Printf("%s v%d\n", d.GetJob(), d.GetJobVersion())
 	}
-	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		current, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: d.GetId(), Index: index, Wait: wait}, grpc.Header(&header))
+	err := cli.Watch(ctx, func(index uint64, wait *durationpb.Duration, header grpc.CallOption) (bool, error) {
+		current, err := c.Deployments.GetDeployment(ctx, &berthv1.GetDeploymentRequest{DeploymentId: d.GetId(), Index: index, Wait: wait}, header)
 		if err != nil {
-			return 0, false, err
+			return false, err
 		}
 		d = current
 		if !a.Structured() {
@@ -161,7 +146,7 @@ func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, d *ber
 				p.Printf("  %s", line)
 			}
 		}
-		return client.FreshnessOf(header).Index, !d.Active(), nil
+		return !d.Active(), nil
 	})
 	if ctx.Err() != nil {
 		a.Printf("Stopped watching; the deployment continues. For details, run: berth deployment status %s\n", ui.ShortID(d.GetId()))
@@ -170,7 +155,7 @@ func monitorDeployment(ctx context.Context, a *cli.App, c *client.Client, d *ber
 	if err != nil {
 		return err
 	}
-	if err := a.Show(d, func() error { printDeploymentResult(a, d); return nil }); err != nil {
+	if err := a.Show(d, func() { printDeploymentResult(a, d) }); err != nil {
 		return err
 	}
 	if d.GetStatus() != berthv1.Deployment_successful {
@@ -192,7 +177,7 @@ func deploymentActionCommand(a *cli.App, name, short, long string, action berthv
 	cmd := cli.Query(a, name+" DEPLOYMENT", short, long, func(ctx context.Context, c *client.Client, args []string) (*berthv1.Deployment, error) {
 		r, err := c.Deployments.ChangeDeployment(ctx, &berthv1.ChangeDeploymentRequest{DeploymentId: args[0], Action: action, Groups: groups})
 		return r.GetDeployment(), err
-	}, func(deployment *berthv1.Deployment) error { printDeploymentChange(a, action, deployment); return nil })
+	}, func(deployment *berthv1.Deployment) { printDeploymentChange(a, action, deployment) })
 	if action == berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
 		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default: all)")
 	}

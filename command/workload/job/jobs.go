@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -53,26 +52,29 @@ func listJobs(ctx context.Context, a *cli.App, c *client.Client, owned bool) err
 	if err != nil {
 		return err
 	}
-	return cli.ShowList(a, jobs, func() error {
-		return cli.Table[*berthv1.JobSummary]{
-			Empty: fmt.Sprintf("No jobs in namespace %s. Write an example spec with: berth job init", c.Namespace()),
-			Columns: []ui.Column{{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, {Title: "TYPE", Drop: 5},
-				{Title: "STATUS", Drop: 4}, {Title: "RUNNING", Right: true, Drop: 6},
-				{Title: "HEALTH", Drop: 1}, {Title: "READY", Right: true, Drop: 2}, {Title: "WAITING", Right: true, Drop: 7},
-				{Title: "VERSION", Right: true, Drop: 8}, {Title: "SUBMITTED", Drop: 9}, {Title: "OWNER", Drop: 3},
-				{Title: "REASON", Shrink: 24, Drop: 3}},
-			Row: func(j *berthv1.JobSummary) []any {
-				var sum berthv1.GroupSummary
-				for _, g := range j.GetGroups() {
-					sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
-				}
-				h := j.GetHealth()
-				return []any{j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
-					fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), follow.FormatReady(h), nonZero(sum.GetQueued()),
-					j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()), j.GetOwner(), h.GetReason()}
-			},
-		}.Print(a, jobs)
-	})
+	return cli.ShowList(a, jobs, func() { PrintJobs(a, jobs) })
+}
+
+// PrintJobs prints a table of jobs.
+func PrintJobs(a *cli.App, jobs []*berthv1.JobSummary) {
+	cli.Table[*berthv1.JobSummary]{
+		Empty: fmt.Sprintf("No jobs in namespace %s. Write an example spec with: berth job init", a.Client.Namespace()),
+		Columns: []ui.Column{{Title: "JOB", Shrink: 12}, cli.NamespaceColumn, {Title: "TYPE", Drop: 5},
+			{Title: "STATUS", Drop: 4}, {Title: "RUNNING", Right: true, Drop: 6},
+			{Title: "HEALTH", Drop: 1}, {Title: "READY", Right: true, Drop: 2}, {Title: "WAITING", Right: true, Drop: 7},
+			{Title: "VERSION", Right: true, Drop: 8}, {Title: "SUBMITTED", Drop: 9}, {Title: "OWNER", Drop: 3},
+			{Title: "REASON", Shrink: 24, Drop: 3}},
+		Row: func(j *berthv1.JobSummary) []any {
+			var sum berthv1.GroupSummary
+			for _, g := range j.GetGroups() {
+				sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
+			}
+			h := j.GetHealth()
+			return []any{j.GetName(), a.NamespaceCell(j.GetNamespace()), jobKind(j), ui.Status(cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
+				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), ui.Status(h.GetState()), follow.FormatReady(h), nonZero(sum.GetQueued()),
+				j.GetVersion(), ui.Ago(j.GetSubmitTime()), j.GetOwner(), h.GetReason()}
+		},
+	}.Print(a, jobs)
 }
 
 // jobKind returns a job's type, with a suffix for periodic and parameterized jobs.
@@ -104,36 +106,31 @@ func showJob(ctx context.Context, a *cli.App, c *client.Client, name string, lon
 			return err
 		}
 	}
-	return a.Show(s, func() error {
-		allocs, err := follow.JobAllocs(ctx, c, s.GetJob().GetNamespace(), name)
-		if err != nil {
-			return err
-		}
-		printJob(a, s)
-		printRollout(a, s.GetDeployment())
-		if err := printChildren(a, s); err != nil {
-			return err
-		}
-		if !s.GetJob().IsParent() {
-			if err := printGroups(a, s); err != nil {
-				return err
-			}
-		}
-		printSizing(a, s)
-		if len(allocs) > 0 {
-			a.Printf("\n")
-			if err := a.PrintAllocs(allocs, long, false); err != nil {
-				return err
-			}
-		}
-		if e := s.GetEvaluation(); e.GetStatus() == berthv1.Evaluation_blocked {
-			follow.PrintWaiting(a, e.GetGroups())
-		} else if e.GetStatus() == berthv1.Evaluation_failed {
-			a.Printf("\n")
-			queue.PrintFailedEvaluation(a, e)
-		}
-		return nil
-	})
+	if a.Structured() {
+		return a.Show(s, nil)
+	}
+	allocs, err := follow.JobAllocs(ctx, c, s.GetJob().GetNamespace(), name)
+	if err != nil {
+		return err
+	}
+	printJob(a, s)
+	printRollout(a, s.GetDeployment())
+	printChildren(a, s)
+	if !s.GetJob().IsParent() {
+		printGroups(a, s)
+	}
+	printSizing(a, s)
+	if len(allocs) > 0 {
+		a.Printf("\n")
+		a.PrintAllocs(allocs, long, false)
+	}
+	if e := s.GetEvaluation(); e.GetStatus() == berthv1.Evaluation_blocked {
+		follow.PrintWaiting(a, e.GetGroups())
+	} else if e.GetStatus() == berthv1.Evaluation_failed {
+		a.Printf("\n")
+		queue.PrintFailedEvaluation(a, e)
+	}
+	return nil
 }
 
 func printJob(a *cli.App, s *berthv1.JobStatus) {
@@ -146,7 +143,7 @@ func printJob(a *cli.App, s *berthv1.JobStatus) {
 	a.Printf("\n")
 	follow.PrintHealth(a, s.GetHealth())
 	a.Printf("namespace %s  priority %d  pool %s  submitted %s\n",
-		cmp.Or(j.GetNamespace(), "default"), j.GetPriority(), cmp.Or(j.GetNodePool(), "default"), ui.Ago(j.GetSubmitTime(), time.Now()))
+		cmp.Or(j.GetNamespace(), "default"), j.GetPriority(), cmp.Or(j.GetNodePool(), "default"), ui.Ago(j.GetSubmitTime()))
 	if j.GetCreatedBy() != nil || j.GetModifiedBy() != nil {
 		a.Printf("created by %s  last changed by %s\n", ui.OneLine(cmp.Or(j.GetCreatedBy().GetName(), "-")), ui.OneLine(cmp.Or(j.GetModifiedBy().GetName(), "-")))
 	}
@@ -170,29 +167,25 @@ func printJob(a *cli.App, s *berthv1.JobStatus) {
 	}
 }
 
-func printGroups(a *cli.App, s *berthv1.JobStatus) error {
-	if len(s.GetGroups()) == 0 {
-		return nil
-	}
-	a.Printf("\n")
-	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
-	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("DESIRED", 0), number("RUNNING", 0), number("READY", 1), number("PENDING", 5),
-		number("COMPLETE", 6), number("FAILED", 3), number("LOST", 7), number("UNKNOWN", 8), number("WAITING", 2))
-	for _, g := range s.GetGroups() {
-		ready := ""
-		if s.GetHealth() != nil {
-			ready = fmt.Sprint(g.GetReady())
-		}
-		if n := g.GetStopped(); n > 0 {
-			ready += fmt.Sprintf(" +%d stopped", n)
-		}
-		if n := g.GetWantedStandby(); n > 0 {
-			ready += fmt.Sprintf(" +%d/%d standby", g.GetStandby(), n)
-		}
-		t.Add(g.GetGroup(), g.GetWanted(), g.GetRunning(), ready, nonZero(g.GetPending()), g.GetComplete(),
-			nonZero(g.GetFailed()), nonZero(g.GetLost()), nonZero(g.GetUnknown()), nonZero(g.GetQueued()))
-	}
-	return a.Table(t)
+func printGroups(a *cli.App, s *berthv1.JobStatus) {
+	cli.Table[*berthv1.GroupSummary]{
+		Columns: []ui.Column{{Title: "GROUP", Shrink: 8}, ui.Number("DESIRED", 0), ui.Number("RUNNING", 0), ui.Number("READY", 1), ui.Number("PENDING", 5),
+			ui.Number("COMPLETE", 6), ui.Number("FAILED", 3), ui.Number("LOST", 7), ui.Number("UNKNOWN", 8), ui.Number("WAITING", 2)},
+		Row: func(g *berthv1.GroupSummary) []any {
+			ready := ""
+			if s.GetHealth() != nil {
+				ready = fmt.Sprint(g.GetReady())
+			}
+			if n := g.GetStopped(); n > 0 {
+				ready += fmt.Sprintf(" +%d stopped", n)
+			}
+			if n := g.GetWantedStandby(); n > 0 {
+				ready += fmt.Sprintf(" +%d/%d standby", g.GetStandby(), n)
+			}
+			return []any{g.GetGroup(), g.GetWanted(), g.GetRunning(), ready, nonZero(g.GetPending()), g.GetComplete(),
+				nonZero(g.GetFailed()), nonZero(g.GetLost()), nonZero(g.GetUnknown()), nonZero(g.GetQueued())}
+		},
+	}.Section(a, s.GetGroups())
 }
 
 func jobHistory(a *cli.App) *cobra.Command {
@@ -201,12 +194,11 @@ func jobHistory(a *cli.App) *cobra.Command {
 		func(ctx context.Context, c *client.Client, args []string) ([]*berthv1.JobVersion, error) {
 			r, err := c.Jobs.GetJobHistory(ctx, &berthv1.GetJobHistoryRequest{Job: args[0], Diff: diff})
 			return r.GetVersions(), err
-		}, func(versions []*berthv1.JobVersion) error {
+		}, func(versions []*berthv1.JobVersion) {
 			for _, v := range versions {
-				a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()), security.ByAuthor(v.GetJob().GetModifiedBy()))
+				a.Printf("v%d  %s%s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime()), security.ByAuthor(v.GetJob().GetModifiedBy()))
 				a.PrintDiff(v.GetDiff())
 			}
-			return nil
 		})
 	cmd.Flags().BoolVar(&diff, "diff", false, "show the changes in each version")
 	cmd.ValidArgsFunction = a.CompleteJobs

@@ -5,7 +5,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -32,17 +31,19 @@ func PsCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return cli.ShowList(a, allocs, func() error {
-				if len(allocs) == 0 {
-					a.Printf("No instances are running. For details, run: %s\n", strings.Join(append([]string{a.Qualify(c.Namespace(), "berth job status")}, args...), " "))
-					return nil
-				}
-				unready, err := unreadyInstances(ctx, c)
-				if err != nil {
-					return err
-				}
-				return printInstances(a, allocs, unready, alloc.NodesOfPorts(ctx, c.Nodes, allocs...), long)
-			})
+			if a.Structured() {
+				return cli.ShowList(a, allocs, nil)
+			}
+			if len(allocs) == 0 {
+				a.Printf("No instances are running. For details, run: %s\n", strings.Join(append([]string{a.Qualify(c.Namespace(), "berth job status")}, args...), " "))
+				return nil
+			}
+			unready, err := unreadyInstances(ctx, c)
+			if err != nil {
+				return err
+			}
+			printInstances(a, allocs, unready, alloc.NodesOfPorts(ctx, c.Nodes, allocs...), long)
+			return nil
 		})
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "also list terminated allocations")
 	cli.RegisterLong(cmd, &long)
@@ -87,28 +88,29 @@ func unreadyInstances(ctx context.Context, c *client.Client) (map[string]string,
 	return reasons, err
 }
 
-func printInstances(a *cli.App, allocs []*berthv1.Alloc, unready map[string]string, nodes map[string]*berthv1.Node, long bool) error {
-	t := ui.NewTable(ui.Column{Title: "ALLOC"}, cli.NamespaceColumn, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 8, Drop: 2},
-		ui.Column{Title: "NODE", Shrink: 6, Drop: 5}, ui.Column{Title: "STATUS"}, ui.Column{Title: "RESTARTS", Right: true, Drop: 3},
-		ui.Column{Title: "SINCE", Drop: 7}, ui.Column{Title: "PORTS", Shrink: 12, Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 6})
-	for _, instance := range allocs {
-		status, reason := cli.AllocStatusText(instance), cli.AllocReason(instance)
-		switch {
-		case instance.Terminal() || instance.GetStatus() == berthv1.Alloc_unknown:
-		case !instance.Wanted():
-			status = "stopping"
-		case follow.IsRestarting(instance):
-			status = "restarting"
-		case instance.GetStatus() == berthv1.Alloc_running && unready[instance.GetId()] != "":
-			status, reason = "not ready", unready[instance.GetId()]
-		}
-		var restarts uint32
-		for _, task := range instance.GetTasks() {
-			restarts += task.GetRestarts()
-		}
-		t.Add(cli.FormatID(instance.GetId(), long), a.NamespaceCell(instance.GetNamespace()), instance.GetJob(), cli.InstanceName(instance),
-			cli.NodeLabel(instance.GetNodeName(), instance.GetNodeId()), ui.Status(status), nonZero(restarts),
-			ui.Ago(cli.FirstNonNil(instance.GetStatusTime(), instance.GetCreateTime()), time.Now()), alloc.FormatPorts(instance, nodes[instance.GetId()]), reason)
-	}
-	return a.Table(t)
+func printInstances(a *cli.App, allocs []*berthv1.Alloc, unready map[string]string, nodes map[string]*berthv1.Node, long bool) {
+	cli.Table[*berthv1.Alloc]{
+		Columns: []ui.Column{{Title: "ALLOC"}, cli.NamespaceColumn, {Title: "JOB", Shrink: 8}, {Title: "GROUP", Shrink: 8, Drop: 2},
+			{Title: "NODE", Shrink: 6, Drop: 5}, {Title: "STATUS"}, {Title: "RESTARTS", Right: true, Drop: 3},
+			{Title: "SINCE", Drop: 7}, {Title: "PORTS", Shrink: 12, Drop: 4}, {Title: "REASON", Shrink: 8, Drop: 6}},
+		Row: func(instance *berthv1.Alloc) []any {
+			status, reason := cli.AllocStatusText(instance), cli.AllocReason(instance)
+			switch {
+			case instance.Terminal() || instance.GetStatus() == berthv1.Alloc_unknown:
+			case !instance.Wanted():
+				status = "stopping"
+			case follow.IsRestarting(instance):
+				status = "restarting"
+			case instance.GetStatus() == berthv1.Alloc_running && unready[instance.GetId()] != "":
+				status, reason = "not ready", unready[instance.GetId()]
+			}
+			var restarts uint32
+			for _, task := range instance.GetTasks() {
+				restarts += task.GetRestarts()
+			}
+			return []any{cli.FormatID(instance.GetId(), long), a.NamespaceCell(instance.GetNamespace()), instance.GetJob(), cli.InstanceName(instance),
+				cli.NodeLabel(instance.GetNodeName(), instance.GetNodeId()), ui.Status(status), nonZero(restarts),
+				ui.Ago(cmp.Or(instance.GetStatusTime(), instance.GetCreateTime())), alloc.FormatPorts(instance, nodes[instance.GetId()]), reason}
+		},
+	}.Print(a, allocs)
 }

@@ -3,7 +3,6 @@ package job
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -67,7 +65,7 @@ func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.Spe
 			r.await(ctx, waitCtx, c)
 		}
 	}
-	if err := showRows(a, rows); err != nil {
+	if err := cli.ShowList(a, rows, func() { printRows(a, rows) }); err != nil {
 		return err
 	}
 	return rowsExit(ctx, rows)
@@ -98,7 +96,7 @@ func loadRows(a *cli.App, spec, file string, f *specfile.SpecFlags) ([]*rowJob, 
 		}
 		job, err := specfile.ParseSpec(a, spec, dir, src, flags)
 		if err == nil {
-			job.Namespace = cmp.Or(job.GetNamespace(), cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default"))
+			job.Namespace = cmp.Or(job.GetNamespace(), a.SelectedNamespace())
 		}
 		location := fmt.Sprintf("%s:%d", file, values.Line)
 		if err != nil {
@@ -185,16 +183,15 @@ func (r *rowJob) await(ctx, waitCtx context.Context, c *client.Client) {
 	if r.Result == "placed" {
 		return
 	}
-	err = client.Watch(waitCtx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		s, err := c.Jobs.GetJobStatus(waitCtx, &berthv1.GetJobStatusRequest{Namespace: r.Namespace, Job: r.Job, Index: index, Wait: wait}, grpc.Header(&header))
+	err = cli.Watch(waitCtx, func(index uint64, wait *durationpb.Duration, header grpc.CallOption) (bool, error) {
+		s, err := c.Jobs.GetJobStatus(waitCtx, &berthv1.GetJobStatusRequest{Namespace: r.Namespace, Job: r.Job, Index: index, Wait: wait}, header)
 		if err != nil {
-			return 0, false, err
+			return false, err
 		}
 		if s.GetEvaluation().GetStatus() != berthv1.Evaluation_pending {
 			r.handle(s.GetEvaluation())
 		}
-		return client.FreshnessOf(header).Index, r.Result == "placed", nil
+		return r.Result == "placed", nil
 	})
 	if err != nil && (waitCtx.Err() == nil || ctx.Err() != nil) {
 		r.fail(err)
@@ -220,31 +217,24 @@ func (r *rowJob) handle(eval *berthv1.Evaluation) {
 	}
 }
 
-func showRows(a *cli.App, rows []*rowJob) error {
-	if a.Structured() {
-		raw, err := json.Marshal(rows)
-		if err != nil {
-			return err
-		}
-		return a.PrintJSON(raw)
-	}
-	t := ui.NewTable(ui.Column{Title: "ROW", Right: true}, ui.Column{Title: "JOB"}, ui.Column{Title: "VERSION", Right: true, Drop: 1},
-		ui.Column{Title: "RESULT"}, ui.Column{Title: "PLACED", Right: true, Drop: 2}, ui.Column{Title: "PROBLEM", Drop: 3, Shrink: 20})
+func printRows(a *cli.App, rows []*rowJob) {
+	cli.Table[*rowJob]{
+		Columns: []ui.Column{{Title: "ROW", Right: true}, {Title: "JOB"}, {Title: "VERSION", Right: true, Drop: 1},
+			{Title: "RESULT"}, {Title: "PLACED", Right: true, Drop: 2}, {Title: "PROBLEM", Drop: 3, Shrink: 20}},
+		Row: func(r *rowJob) []any {
+			var version, placed string
+			if r.Version > 0 {
+				version = fmt.Sprintf("v%d", r.Version)
+			}
+			if r.Wanted > 0 {
+				placed = fmt.Sprintf("%d/%d", r.Placed, r.Wanted)
+			}
+			return []any{r.Row, r.Job, version, ui.Status(r.Result), placed, a.QualifyIn(r.Namespace, r.Problem, r.commands)}
+		},
+	}.Print(a, rows)
 	tally := map[string]int{}
 	for _, r := range rows {
-		version := ""
-		if r.Version > 0 {
-			version = fmt.Sprintf("v%d", r.Version)
-		}
-		placed := ""
-		if r.Wanted > 0 {
-			placed = fmt.Sprintf("%d/%d", r.Placed, r.Wanted)
-		}
-		t.Add(r.Row, r.Job, version, ui.Status(r.Result), placed, a.QualifyIn(r.Namespace, r.Problem, r.commands))
 		tally[r.Result]++
-	}
-	if err := a.Table(t); err != nil {
-		return err
 	}
 	a.Printf("\n%s:", ui.Count(len(rows), "row"))
 	separator := " "
@@ -255,7 +245,6 @@ func showRows(a *cli.App, rows []*rowJob) error {
 		}
 	}
 	a.Printf("\n")
-	return nil
 }
 
 // rowsExit returns the exit status for the worst result.

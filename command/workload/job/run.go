@@ -35,7 +35,7 @@ func jobPlan(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.Show(r, func() error { printPlan(a, job, f.CommandLine()+" "+shellescape.Quote(args[0]), r); return nil }); err != nil {
+			if err := a.Show(r, func() { printPlan(a, job, f.CommandLine()+" "+shellescape.Quote(args[0]), r) }); err != nil {
 				return err
 			}
 			if r.GetChanges() {

@@ -51,14 +51,14 @@ func revertSidecar(r *berthv1.Resource, spec *berthv1.Sidecar) error {
 	return nil
 }
 
-func getSidecar(ctx context.Context, a *cli.App, c *client.Client, name string) (*berthv1.Resource, error) {
+func getSidecar(ctx context.Context, c *client.Client, name string) (*berthv1.Resource, error) {
 	return c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: workloadkind.Sidecar.Name, Name: name})
 }
 
 // sidecarChange returns a command that edits a sidecar's spec with check-and-set.
 func sidecarChange(a *cli.App, use, short, long, done string, edit func(*berthv1.Resource, *berthv1.Sidecar) error) *cobra.Command {
 	cmd := a.Remote(use, short, long, func(ctx context.Context, c *client.Client, args []string) error {
-		r, err := getSidecar(ctx, a, c, args[0])
+		r, err := getSidecar(ctx, c, args[0])
 		if err != nil {
 			return err
 		}
@@ -72,17 +72,14 @@ func sidecarChange(a *cli.App, use, short, long, done string, edit func(*berthv1
 		if err != nil {
 			return err
 		}
-		return a.Show(resp.GetResource(), func() error {
-			a.Printf("%s sidecar %s. Show its progress with: berth sidecar status %[2]s\n", done, r.GetName())
-			return nil
-		})
+		return a.Report(resp.GetResource(), "%s sidecar %s. Show its progress with: berth sidecar status %[2]s", done, r.GetName())
 	})
 	return a.WithOutput(cmd)
 }
 
 func sidecarStatus(a *cli.App) *cobra.Command {
 	cmd := a.Remote("status NAME", "Show the progress of a sidecar's update", "Lists the first 20 jobs that are being updated or are blocked.", func(ctx context.Context, c *client.Client, args []string) error {
-		r, err := getSidecar(ctx, a, c, args[0])
+		r, err := getSidecar(ctx, c, args[0])
 		if err != nil {
 			return err
 		}
@@ -90,20 +87,17 @@ func sidecarStatus(a *cli.App) *cobra.Command {
 		if r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 			s.State, s.Failure = "pending", ""
 		}
-		return a.Show(s, func() error {
+		return a.Show(s, func() {
 			a.Printf("Sidecar %s: %s\nJobs: %d current, %d updating, %d queued, %d blocked\n", r.GetName(), s.GetState(), s.GetCurrent(), s.GetUpdating(), s.GetQueued(), s.GetBlocked())
 			if s.GetFailure() != "" {
 				a.Printf("Failure: %s\nApply a fix, or run: berth sidecar revert %s\n", s.GetFailure(), r.GetName())
 			}
-			if len(s.GetJobs()) == 0 {
-				return nil
-			}
-			t := ui.NewTable(ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "JOB"}, ui.Column{Title: "STATE"}, ui.Column{Title: "REASON", Shrink: 30})
-			for _, j := range s.GetJobs() {
-				t.Add(j.GetNamespace(), j.GetJob(), j.GetState(), cmp.Or(j.GetReason(), "-"))
-			}
-			a.Printf("\n")
-			return a.Table(t)
+			cli.Table[*berthv1.SidecarJob]{
+				Columns: []ui.Column{{Title: "NAMESPACE"}, {Title: "JOB"}, {Title: "STATE"}, {Title: "REASON", Shrink: 30}},
+				Row: func(j *berthv1.SidecarJob) []any {
+					return []any{j.GetNamespace(), j.GetJob(), j.GetState(), cmp.Or(j.GetReason(), "-")}
+				},
+			}.Section(a, s.GetJobs())
 		})
 	})
 	return a.WithOutput(cmd)

@@ -3,7 +3,6 @@ package job
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -67,7 +66,7 @@ func TopCommand(a *cli.App) *cobra.Command {
 				}
 				return 0
 			})
-			return printUsage(a, rows, long)
+			return showUsage(a, rows, long)
 		})
 	cmd.Flags().StringVar(&node, "node", "", "measure only the tasks on this `node`")
 	cmd.Flags().StringVar(&order, "sort", "cpu", "sort by `key`: cpu, memory or name")
@@ -163,14 +162,7 @@ func usageBetween(alloc *berthv1.Alloc, before, after *berthv1.AllocStats) (rows
 	return rows
 }
 
-func printUsage(a *cli.App, rows []taskUsage, long bool) error {
-	if a.Structured() {
-		raw, err := json.Marshal(rows)
-		if err != nil {
-			return err
-		}
-		return a.PrintJSON(raw)
-	}
+func showUsage(a *cli.App, rows []taskUsage, long bool) error {
 	return cli.Table[taskUsage]{
 		Empty: "No running task reports its usage.",
 		Columns: []ui.Column{{Title: "ALLOC", Drop: 3}, cli.NamespaceColumn, {Title: "JOB", Shrink: 8}, {Title: "TASK", Shrink: 10},
@@ -180,5 +172,5 @@ func printUsage(a *cli.App, rows []taskUsage, long bool) error {
 			return []any{cli.FormatID(r.AllocID, long), a.NamespaceCell(r.Namespace), r.Job, fmt.Sprintf("%s[%d]/%s", r.Group, r.Index, r.Task), r.NodeName,
 				fmt.Sprintf("%dm", r.CPUMilli), bytesize.Format(r.MemoryBytes), bytesize.Format(r.GrantedMemoryBytes), r.Pids}
 		},
-	}.Print(a, rows)
+	}.Show(a, rows)
 }

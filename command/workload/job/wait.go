@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -92,14 +91,13 @@ func waitForJobs(ctx context.Context, a *cli.App, c *client.Client, names []stri
 // waitForJob returns a job once it is dead. The wait can last for days, so it outlasts outages of
 // the servers.
 func waitForJob(ctx context.Context, c *client.Client, name string) (job *berthv1.Job, err error) {
-	err = client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
+	err = cli.Watch(ctx, func(index uint64, wait *durationpb.Duration, header grpc.CallOption) (bool, error) {
 		var err error
-		job, err = c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name, Index: index, Wait: wait}, grpc.Header(&header))
+		job, err = c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name, Index: index, Wait: wait}, header)
 		if problem.Is(err, problem.Unavailable) && ctx.Err() == nil {
-			return index, false, nil
+			return false, nil
 		}
-		return client.FreshnessOf(header).Index, job.GetStatus() == berthv1.Job_dead, err
+		return job.GetStatus() == berthv1.Job_dead, err
 	})
 	return job, err
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +27,7 @@ func evalStatus(a *cli.App) *cobra.Command {
 	cmd := cli.Query(a, "status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
 		func(ctx context.Context, c *client.Client, args []string) (*berthv1.Evaluation, error) {
 			return c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: args[0]})
-		}, func(e *berthv1.Evaluation) error { PrintEvaluation(a, e); return nil })
+		}, func(e *berthv1.Evaluation) { PrintEvaluation(a, e) })
 	cmd.ValidArgsFunction = a.CompleteEvaluations
 	return cmd
 }
@@ -39,14 +38,14 @@ func evalList(a *cli.App) *cobra.Command {
 	cmd := cli.List(a, "list", "List evaluations", "",
 		func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Evaluation, error) {
 			return client.All(ctx, c.Evaluations.ListEvaluations, &berthv1.ListEvaluationsRequest{Job: job}, (*berthv1.ListEvaluationsResponse).GetEvaluations)
-		}, func(evals []*berthv1.Evaluation) error { return printEvaluations(a, evals, long) })
+		}, func(evals []*berthv1.Evaluation) { printEvaluations(a, evals, long) })
 	cmd.Flags().StringVar(&job, "job", "", "list only the evaluations of this `job`")
 	cli.RegisterLong(cmd, &long)
 	return cmd
 }
 
-func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) error {
-	return cli.Table[*berthv1.Evaluation]{
+func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) {
+	cli.Table[*berthv1.Evaluation]{
 		Empty: "No evaluations.",
 		Columns: []ui.Column{{Title: "EVALUATION"}, {Title: "JOB", Shrink: 10}, cli.NamespaceColumn, {Title: "VERSION", Right: true, Drop: 3},
 			{Title: "TRIGGER", Drop: 2}, {Title: "STATUS"}, {Title: "PLACED", Right: true, Drop: 1}, {Title: "CREATED", Drop: 4}},
@@ -56,7 +55,7 @@ func printEvaluations(a *cli.App, evals []*berthv1.Evaluation, long bool) error 
 				wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
 			}
 			return []any{cli.FormatID(e.GetId(), long), e.GetJob(), a.NamespaceCell(e.GetNamespace()), e.GetJobVersion(), formatEnum(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
-				fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now())}
+				fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime())}
 		},
 	}.Print(a, evals)
 }
@@ -71,9 +70,9 @@ func PrintEvaluation(a *cli.App, e *berthv1.Evaluation) {
 	if r := e.GetStatusReason(); r != "" {
 		a.Printf(" (%s)", ui.OneLine(r))
 	}
-	a.Printf("\n%s, %s\n", formatEnum(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
+	a.Printf("\n%s, %s\n", formatEnum(e.GetTrigger().String()), ui.Ago(e.GetCreateTime()))
 	if s := e.GetStatus(); s == berthv1.Evaluation_blocked || s == berthv1.Evaluation_superseded {
-		a.Suggestf(e.GetNamespace(), "last evaluated %s; for the current state, run: %s %s\n", ui.Ago(e.GetModifyTime(), time.Now()), problem.Command("berth explain"), e.GetJob())
+		a.Suggestf(e.GetNamespace(), "last evaluated %s; for the current state, run: %s %s\n", ui.Ago(e.GetModifyTime()), problem.Command("berth explain"), e.GetJob())
 	}
 	for _, g := range e.GetGroups() {
 		a.Printf("\n%s: %s\n", g.GetGroup(), FormatOutcome(g))
@@ -101,17 +100,20 @@ func ExplainCommand(a *cli.App) *cobra.Command {
 	cmd := a.Remote("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
 		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. For a finished evaluation, shows the original result.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			e, err := findEvaluation(ctx, a, c, args[0])
+			e, err := findEvaluation(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
-			return a.Show(e, func() error { return printExplainResult(ctx, a, c, e) })
+			if a.Structured() {
+				return a.Show(e, nil)
+			}
+			return printExplainResult(ctx, a, c, e)
 		})
 	cmd.ValidArgsFunction = a.CompleteJobs
 	return a.WithOutput(cmd)
 }
 
-func findEvaluation(ctx context.Context, a *cli.App, c *client.Client, name string) (*berthv1.Evaluation, error) {
+func findEvaluation(ctx context.Context, c *client.Client, name string) (*berthv1.Evaluation, error) {
 	e, err := c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Job: name})
 	if err == nil || !problem.Is(err, problem.NotFound) {
 		return e, err
@@ -127,7 +129,7 @@ func findEvaluation(ctx context.Context, a *cli.App, c *client.Client, name stri
 }
 
 func printExplainResult(ctx context.Context, a *cli.App, c *client.Client, e *berthv1.Evaluation) error {
-	job, evaluatedAt := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
+	job, evaluatedAt := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime())
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
 		a.Printf("%s has not been evaluated yet.\n", job)
@@ -161,7 +163,7 @@ func printFailed(ctx context.Context, a *cli.App, c *client.Client, e *berthv1.E
 	for _, alloc := range allocs {
 		if at := cli.RescheduleTime(alloc); at != nil {
 			found = true
-			a.Printf("%s v%d: %s failed and will be rescheduled %s. For details, run: berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), cli.InstanceName(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
+			a.Printf("%s v%d: %s failed and will be rescheduled %s. For details, run: berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), cli.InstanceName(alloc), ui.Ago(at), ui.ShortID(alloc.GetId()))
 		}
 	}
 	return found, err

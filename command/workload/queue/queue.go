@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -20,71 +19,47 @@ import (
 func Command(a *cli.App) *cobra.Command {
 	var limit uint32
 	var cmd *cobra.Command
-	cmd = a.Remote("queue", "Show the waiting jobs in order, and each namespace's share",
+	cmd = cli.Query(a, "queue", "Show the waiting jobs in order, and each namespace's share",
 		"Jobs are listed in the order in which they are offered free capacity, with the reason why each is waiting. "+
 			"With a half-life of past use, ORDER names the rule that puts a job behind the previous one, and the shares include past use and users. "+
 			"Without -namespace, the list covers every namespace that you may read. For details about one job, run `berth explain JOB`.",
-		func(ctx context.Context, c *client.Client, _ []string) error {
+		func(ctx context.Context, c *client.Client, _ []string) (*berthv1.Queue, error) {
 			req := &berthv1.GetQueueRequest{Limit: limit}
 			if !cmd.Flags().Changed("namespace") {
 				req.Namespace = "*"
 			}
-			return showQueue(ctx, a, c, req)
+			return c.Evaluations.GetQueue(ctx, req)
+		}, func(q *berthv1.Queue) {
+			printQueuedJobs(a, q, time.Now())
+			printShares(a, q)
 		})
 	cmd.Example = "  berth queue\n  berth queue -namespace research -json"
 	cmd.Flags().Uint32Var(&limit, "limit", 100, "list at most this `number` of jobs, up to 10000")
-	return a.WithOutput(cmd)
+	return cmd
 }
 
-func showQueue(ctx context.Context, a *cli.App, c *client.Client, req *berthv1.GetQueueRequest) error {
-	q, err := c.Evaluations.GetQueue(ctx, req)
-	if err != nil {
-		return err
-	}
-	return a.Show(q, func() error {
-		if err := printQueuedJobs(a, q, time.Now()); err != nil {
-			return err
-		}
-		return printShares(a, q)
-	})
-}
-
-func printQueuedJobs(a *cli.App, q *berthv1.Queue, now time.Time) error {
+func printQueuedJobs(a *cli.App, q *berthv1.Queue, now time.Time) {
 	if q.GetTotal() == 0 {
 		a.Printf("No jobs are waiting.\n")
-		return nil
+		return
 	}
-	t := ui.NewTable(slices.Concat(
-		[]ui.Column{{Title: "#", Right: true}, {Title: "NAMESPACE", Shrink: 9}, {Title: "JOB", Shrink: 12}},
-		withPastUse(q, ui.Column{Title: "USER", Shrink: 6}, ui.Column{Title: "ORDER"}),
-		[]ui.Column{{Title: "PRIORITY", Right: true, Drop: 2}, {Title: "INSTANCES", Right: true, Drop: 3}, {Title: "WAITING", Right: true, Drop: 1}, {Title: "REASON", Shrink: 24}},
-	)...)
-	for _, j := range q.GetJobs() {
-		instances := fmt.Sprint(j.GetInstances())
-		if j.GetGang() {
-			instances = "gang of " + instances
-		}
-		t.Add(slices.Concat(
-			[]any{fmt.Sprint(j.GetPosition()), j.GetNamespace(), j.GetJob()},
-			withPastUse[any](q, formatUser(j.GetUser()), strings.ReplaceAll(j.GetRule().String(), "_", " ")),
-			[]any{fmt.Sprint(j.GetPriority()), instances, ui.Age(now.Sub(j.GetQueueTime().AsTime())), formatQueueReason(j, now)},
-		)...)
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	noPastUse := q.GetHalfLife() == nil
+	cli.Table[*berthv1.QueuedJob]{
+		Columns: []ui.Column{{Title: "#", Right: true}, {Title: "NAMESPACE", Shrink: 9}, {Title: "JOB", Shrink: 12},
+			{Title: "USER", Shrink: 6, Omit: noPastUse}, {Title: "ORDER", Omit: noPastUse},
+			{Title: "PRIORITY", Right: true, Drop: 2}, {Title: "INSTANCES", Right: true, Drop: 3}, {Title: "WAITING", Right: true, Drop: 1}, {Title: "REASON", Shrink: 24}},
+		Row: func(j *berthv1.QueuedJob) []any {
+			instances := fmt.Sprint(j.GetInstances())
+			if j.GetGang() {
+				instances = "gang of " + instances
+			}
+			return []any{j.GetPosition(), j.GetNamespace(), j.GetJob(), formatUser(j.GetUser()), formatEnum(j.GetRule().String()),
+				j.GetPriority(), instances, ui.Age(now.Sub(j.GetQueueTime().AsTime())), formatQueueReason(j, now)}
+		},
+	}.Print(a, q.GetJobs())
 	if more := int(q.GetTotal()) - len(q.GetJobs()); more > 0 {
 		a.Printf("... and %d more. Raise -limit to list them.\n", more)
 	}
-	return nil
-}
-
-// withPastUse returns cells or columns that are shown only if past use affects the order.
-func withPastUse[T any](q *berthv1.Queue, items ...T) []T {
-	if q.GetHalfLife() == nil {
-		return nil
-	}
-	return items
 }
 
 func formatUser(user *berthv1.Author) string { return cmp.Or(user.GetName(), "(none)") }
@@ -108,44 +83,33 @@ func formatQueueReason(j *berthv1.QueuedJob, now time.Time) string {
 	return text
 }
 
-func printShares(a *cli.App, q *berthv1.Queue) error {
+func printShares(a *cli.App, q *berthv1.Queue) {
 	if len(q.GetShares()) == 0 {
-		return nil
+		return
 	}
-	a.Printf("\n")
-	t := ui.NewTable(slices.Concat(
-		[]ui.Column{{Title: "NAMESPACE", Shrink: 9}, {Title: "WEIGHT", Right: true}, {Title: "SHARE", Right: true}, {Title: "RESOURCE"}},
-		withPastUse(q, ui.Column{Title: "PAST", Right: true}),
-		[]ui.Column{{Title: "WEIGHTED", Right: true}, {Title: "WAITING", Right: true}, {Title: "BORROWED", Shrink: 8}},
-	)...)
-	for _, s := range q.GetShares() {
-		t.Add(slices.Concat(
-			[]any{s.GetNamespace(), fmt.Sprint(s.GetWeight()), formatShare(s.GetDominantShare()), cmp.Or(s.GetDominantResource(), "-")},
-			withPastUse[any](q, formatShare(s.GetPastShare())),
-			[]any{formatShare(s.GetWeightedShare()), fmt.Sprint(s.GetWaitingJobs()), formatBorrowed(s.GetBorrowed())},
-		)...)
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	cli.Table[*berthv1.NamespaceShare]{
+		Columns: []ui.Column{{Title: "NAMESPACE", Shrink: 9}, {Title: "WEIGHT", Right: true}, {Title: "SHARE", Right: true}, {Title: "RESOURCE"},
+			{Title: "PAST", Right: true, Omit: q.GetHalfLife() == nil}, {Title: "WEIGHTED", Right: true}, {Title: "WAITING", Right: true}, {Title: "BORROWED", Shrink: 8}},
+		Row: func(s *berthv1.NamespaceShare) []any {
+			return []any{s.GetNamespace(), s.GetWeight(), formatShare(s.GetDominantShare()), cmp.Or(s.GetDominantResource(), "-"),
+				formatShare(s.GetPastShare()), formatShare(s.GetWeightedShare()), s.GetWaitingJobs(), formatBorrowed(s.GetBorrowed())}
+		},
+	}.Section(a, q.GetShares())
 	if !q.GetFairShare() {
 		a.Printf("\nFair share is off, so shares do not affect the order. Turn it on with: berth operator scheduler set -fair-share\n")
 	}
 	if q.GetHalfLife() == nil {
-		return nil
+		return
 	}
-	if err := printUserShares(a, q); err != nil {
-		return err
-	}
+	printUserShares(a, q)
 	a.Printf("\nPAST is the mean share, with a half-life of %s. WEIGHTED is SHARE plus PAST, divided by WEIGHT.\n", q.GetHalfLife().AsDuration())
 	a.Printf("At equal priority, the namespace with the lowest WEIGHTED goes first, and in it the user with the lowest TOTAL.\n")
 	if q.GetPastUseTime() == nil {
 		a.Printf("Past use has not been read from the history yet, and counts as none.\n")
 	}
-	return nil
 }
 
-func printUserShares(a *cli.App, q *berthv1.Queue) error {
+func printUserShares(a *cli.App, q *berthv1.Queue) {
 	t := ui.NewTable(ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "USER", Shrink: 6}, ui.Column{Title: "SHARE", Right: true},
 		ui.Column{Title: "PAST", Right: true}, ui.Column{Title: "TOTAL", Right: true}, ui.Column{Title: "WAITING", Right: true})
 	rows := 0
@@ -157,10 +121,10 @@ func printUserShares(a *cli.App, q *berthv1.Queue) error {
 		}
 	}
 	if rows == 0 {
-		return nil
+		return
 	}
 	a.Printf("\n")
-	return a.Table(t)
+	a.Table(t)
 }
 
 // formatBorrowed returns the non-zero amounts in the syntax of -quota, or "-".

@@ -23,20 +23,23 @@ func ReservationCommands(a *cli.App) *cobra.Command {
 		reservationList(a), reservationStatus(a), reservationCreate(a), reservationDelete(a))
 }
 
+// ReservationTable lists reservations.
+var ReservationTable = cli.Table[*berthv1.Reservation]{
+	Empty:   "No reservations. Create one with: berth reservation create NAME",
+	Columns: []ui.Column{{Title: "RESERVATION"}, {Title: "ACTIVE"}, {Title: "NODES", Right: true}, {Title: "FOR", Shrink: 10}, {Title: "DESCRIPTION", Shrink: 11, Drop: 1}},
+	Row: func(r *berthv1.Reservation) []any {
+		active := formatPeriod(r, time.Now())
+		if r.GetSchedule() != nil {
+			active += " (recurs)"
+		}
+		return []any{r.GetName(), active, len(r.GetNodeIds()), usersOf(r), r.GetDescription()}
+	},
+}
+
 func reservationList(a *cli.App) *cobra.Command {
 	return cli.List(a, "list", "List reservations", "", func(ctx context.Context, c *client.Client, _ []string) ([]*berthv1.Reservation, error) {
 		return client.All(ctx, c.Reservations.ListReservations, &berthv1.ListReservationsRequest{}, (*berthv1.ListReservationsResponse).GetReservations)
-	}, cli.Table[*berthv1.Reservation]{
-		Empty:   "No reservations. Create one with: berth reservation create NAME",
-		Columns: []ui.Column{{Title: "RESERVATION"}, {Title: "ACTIVE"}, {Title: "NODES", Right: true}, {Title: "FOR", Shrink: 10}, {Title: "DESCRIPTION", Shrink: 11, Drop: 1}},
-		Row: func(r *berthv1.Reservation) []any {
-			active := formatPeriod(r, time.Now())
-			if r.GetSchedule() != nil {
-				active += " (recurs)"
-			}
-			return []any{r.GetName(), active, len(r.GetNodeIds()), usersOf(r), r.GetDescription()}
-		},
-	}.Printer(a))
+	}, ReservationTable.Printer(a))
 }
 
 // formatPeriod describes when a reservation is active.
@@ -97,7 +100,10 @@ func reservationStatus(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func() error { return printReservation(ctx, a, c, r) })
+		if a.Structured() {
+			return a.Show(r, nil)
+		}
+		return printReservation(ctx, a, c, r)
 	})
 	cmd.ValidArgsFunction = completeReservations(a)
 	return a.WithOutput(cmd)
@@ -125,7 +131,8 @@ func printReservation(ctx context.Context, a *cli.App, c *client.Client, r *bert
 			t.Add(ui.ShortID(id), n.GetName(), ui.Status(n.GetStatus().String()))
 		}
 	}
-	return a.Table(t)
+	a.Table(t)
+	return nil
 }
 
 const reservationHelp = "While the reservation is active, only permitted jobs that set reservation = \"NAME\" are placed on its nodes. " +
@@ -144,7 +151,7 @@ func reservationCreate(a *cli.App) *cobra.Command {
 			Name: args[0], Description: description, NodeIds: args[1:], Namespaces: namespaces}}
 		for _, job := range jobs {
 			if !strings.Contains(job, "/") {
-				job = cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default") + "/" + job
+				job = a.SelectedNamespace() + "/" + job
 			}
 			q.Reservation.Jobs = append(q.Reservation.Jobs, job)
 		}
@@ -171,7 +178,10 @@ func reservationCreate(a *cli.App) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.Show(r, func() error { return printReservation(ctx, a, c, r) })
+		if a.Structured() {
+			return a.Show(r, nil)
+		}
+		return printReservation(ctx, a, c, r)
 	})
 	cmd.Flags().StringVar(&description, "description", "", "`text` that describes the reservation")
 	cmd.Flags().StringArrayVar(&jobs, "job", nil, "`job` or namespace/job that may use the reservation; repeatable")

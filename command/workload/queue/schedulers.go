@@ -24,34 +24,26 @@ func SchedulerCommands(a *cli.App) *cobra.Command {
 func schedulerList(a *cli.App) *cobra.Command {
 	cmd := cli.Query(a, "list [NAME]", "List external schedulers with their queued and claimed evaluations", "",
 		func(ctx context.Context, c *client.Client, args []string) (*berthv1.ListSchedulersResponse, error) {
-			q := &berthv1.ListSchedulersRequest{}
-			if len(args) > 0 {
-				q.Name = args[0]
-			}
-			return c.Schedulers.ListSchedulers(ctx, q)
-		}, func(r *berthv1.ListSchedulersResponse) error { return printSchedulers(a, r) })
+			return c.Schedulers.ListSchedulers(ctx, &berthv1.ListSchedulersRequest{Name: strings.Join(args, "")})
+		}, func(r *berthv1.ListSchedulersResponse) { printSchedulers(a, r) })
 	cmd.Args = cobra.MaximumNArgs(1)
 	return cmd
 }
 
-func printSchedulers(a *cli.App, r *berthv1.ListSchedulersResponse) error {
-	if len(r.GetQueues()) == 0 {
-		a.Printf("No external schedulers.\n")
-		return nil
-	}
-	t := ui.NewTable(ui.Column{Title: "SCHEDULER"}, ui.Column{Title: "REGISTERED", Right: true}, ui.Column{Title: "QUEUED", Right: true},
-		ui.Column{Title: "CLAIMED", Right: true}, ui.Column{Title: "BACKOFF", Right: true, Drop: 1}, ui.Column{Title: "LAST CLAIM"})
+func printSchedulers(a *cli.App, r *berthv1.ListSchedulersResponse) {
 	now := time.Now()
-	for _, q := range r.GetQueues() {
-		registered := fmt.Sprint(q.GetRegistered())
-		if q.GetRegistered() == 0 && q.GetOpen() > 0 {
-			registered = a.Paint(ui.Warn, "none")
-		}
-		t.Add(q.GetScheduler(), registered, fmt.Sprint(q.GetOpen()), fmt.Sprint(q.GetClaimed()), fmt.Sprint(q.GetResting()), ui.Ago(q.GetClaimTime(), now))
-	}
-	if err := a.Table(t); err != nil {
-		return err
-	}
+	cli.Table[*berthv1.SchedulerQueue]{
+		Empty: "No external schedulers.",
+		Columns: []ui.Column{{Title: "SCHEDULER"}, {Title: "REGISTERED", Right: true}, {Title: "QUEUED", Right: true},
+			{Title: "CLAIMED", Right: true}, {Title: "BACKOFF", Right: true, Drop: 1}, {Title: "LAST CLAIM"}},
+		Row: func(q *berthv1.SchedulerQueue) []any {
+			registered := ui.Cell{Text: fmt.Sprint(q.GetRegistered())}
+			if q.GetRegistered() == 0 && q.GetOpen() > 0 {
+				registered = ui.Cell{Text: "none", Style: ui.Warn}
+			}
+			return []any{q.GetScheduler(), registered, q.GetOpen(), q.GetClaimed(), q.GetResting(), ui.Ago(q.GetClaimTime())}
+		},
+	}.Print(a, r.GetQueues())
 	for _, s := range r.GetSchedulers() {
 		a.Printf("\n%s", a.Paint(ui.Bold, s.GetName()))
 		if s.GetInstance() != "" {
@@ -75,5 +67,4 @@ func printSchedulers(a *cli.App, r *berthv1.ListSchedulersResponse) error {
 				ui.Seconds(now.Sub(claim.GetClaimTime().AsTime())), ui.Seconds(claim.GetExpireTime().AsTime().Sub(now)))
 		}
 	}
-	return nil
 }

@@ -1,9 +1,7 @@
 package specfile
 
 import (
-	"cmp"
 	"context"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -57,26 +55,14 @@ const maxSpecBytes = 16 << 20
 // ReadSpec reads the named spec, or standard input if name is "-". It also returns the directory
 // against which relative paths in the spec are resolved.
 func ReadSpec(a *cli.App, name string) (src []byte, dir string, err error) {
-	in := a.In
-	dir = filepath.Dir(name)
-	if name == "-" {
-		dir = "."
-	} else {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, "", problem.New(problem.Invalid, name, "cannot read the job spec: %w", ui.PathCause(err))
-		}
-		defer f.Close()
-		in = f
-	}
-	src, err = io.ReadAll(io.LimitReader(in, maxSpecBytes+1))
+	src, err = a.ReadInput(name, maxSpecBytes+1)
 	if err != nil {
 		return nil, "", problem.New(problem.Invalid, name, "cannot read the job spec: %w", ui.PathCause(err))
 	}
 	if len(src) > maxSpecBytes {
 		return nil, "", problem.New(problem.Invalid, name, "the job spec is larger than %s", bytesize.Format(int64(maxSpecBytes)))
 	}
-	return src, dir, nil
+	return src, filepath.Dir(name), nil
 }
 
 // LoadJob parses the named spec, and sets the current namespace if the spec has none.
@@ -90,7 +76,7 @@ func LoadJob(a *cli.App, name string, f *SpecFlags) (*berthv1.Job, error) {
 		return nil, err
 	}
 	if job.GetNamespace() == "" {
-		job.Namespace = cmp.Or(a.Flags.CurrentNamespace(a.Getenv), "default")
+		job.Namespace = a.SelectedNamespace()
 	} else if flag := a.Flags.Namespace; flag != "" && flag != job.GetNamespace() {
 		a.Note("Warning: -namespace %s is ignored, because the spec sets the namespace %q.", flag, job.GetNamespace())
 	}
