@@ -63,7 +63,7 @@ func (c *vmChecks) failures(n *berthv1.Node, yield func(name, detail string) boo
 		if host == nil {
 			continue // the node's driver decides
 		}
-		if why := userFailure(host, t); why != "" {
+		if why := userFailure(n, t); why != "" {
 			return yield(explain.VMUser, fmt.Sprintf("%.200s", why))
 		}
 		if why := c.hardwareFailure(n, t, h); why != "" {
@@ -93,11 +93,12 @@ func LacksCPUModel(n *berthv1.Node, name string) bool {
 }
 
 // userFailure returns why a host cannot run a VM without root, or "".
-func userFailure(host *berthv1.VMHost, t *berthv1.Task) string {
+func userFailure(n *berthv1.Node, t *berthv1.Task) string {
+	host := n.VMHost()
 	switch {
 	case hasMounts(t) && host.GetMountProblem() != "":
 		return host.GetMountProblem()
-	case hasDevices(t) && host.GetPassthroughProblem() != "":
+	case hasDevices(t) && host.GetPassthroughProblem() != "" && len(n.GetHardware().GetDevices()) > 0: // otherwise, their lack is the cause
 		return host.GetPassthroughProblem()
 	}
 	return host.GetUserProblem()

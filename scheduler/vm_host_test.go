@@ -146,7 +146,10 @@ func TestHostThatNeedsRoot(t *testing.T) {
 	if got := refusal(f, vmGroup(t, nil)); !strings.Contains(got, "no IDs; ask the operator of n1") {
 		t.Errorf("got %q", got)
 	}
-	host := &berthv1.VMHost{MountProblem: "no bindfs", PassthroughProblem: "no locked memory"}
+	host := &berthv1.Node{
+		Drivers:  []*berthv1.DriverInfo{{VmHost: &berthv1.VMHost{MountProblem: "no bindfs", PassthroughProblem: "no locked memory"}}},
+		Hardware: &berthv1.Hardware{Devices: []*berthv1.Device{{Kind: "gpu"}}},
+	}
 	for want, task := range map[string]*berthv1.Task{
 		"":                 {},
 		"no bindfs":        {VolumeMounts: []*berthv1.VolumeMount{{}}},
