@@ -2,13 +2,13 @@
 # shellcheck shell=bash source=e2e/cloudlab/lib.sh
 . cloudlab/lib.sh
 
-# check STATUS [ARGUMENT...] runs a check, which must exit with STATUS.
+# check STATUS [ARGUMENT...] runs a check, which must exit with STATUS. Only a volume in an unavailable pool may remain.
 check() {
 	local status=0
-	berth cluster check "${@:2}" >"$LAB/report" || status=$?
-	cat "$LAB/report"
+	berth cluster check "${@:2}" >"$LAB/report" 2>"$LAB/warnings" || status=$?
+	cat "$LAB/warnings" "$LAB/report"
 	[ $status -eq "$1" ] || fail "the check exited with $status"
-	tidy || fail "the check left its project behind"
+	tidy || grep -q 'cannot clean up yet.*pool files is unavailable' "$LAB/warnings" || fail "the check left its project behind"
 }
 reports() { for line; do grep -qE -- "$line" "$LAB/report" || fail "the report lacks: $line"; done; }
 tidy() { omits berth-check berth namespace list && omits berth- berth volume list -A 2>/dev/null && omits check berth ps -A -a; }
@@ -85,6 +85,7 @@ cloudlab on h1 mount -o remount,bind,rw /run/pool
 cloudlab on h1 umount "$LAB/backups"
 cloudlab on h2 iptables -D INPUT -p tcp --dport 49152:49159 -j REJECT
 tc qdisc delete dev h3-eth0 ingress
+until_true tidy
 mentions 'step check: cluster check .* did not pass: container, pinned cores on h2' berth node maintain start -yes -check -stable-for 0s gate h2
 prints ineligible berth node status -t '{{.eligibility}}' h2
 cloudlab on h2 umount "$(command -v runc)"
