@@ -138,7 +138,7 @@ var cleanActions = map[string]berthv1.MachineDiskAction_Action{
 func (c *change) clean(disks []*berthv1.MachineDisk, method, reason string) {
 	op := c.start(berthv1.Machine_cleaning, berthv1.MachineOperation_clean, reason)
 	action := cleanActions[cmp.Or(method, c.m.GetSpec().GetCleanMethod(), secureErase)]
-	if c.m.GetDataNamespace() == "" { // the job ran before feature level 5
+	if c.m.GetDataNamespace() == "" && c.m.GetDirty() { // the job ran before feature level 5
 		c.recordData()
 	}
 	for _, d := range disks {

@@ -152,7 +152,7 @@ func (c *change) recordInventory(op *berthv1.MachineOperation, q *berthv1.Report
 }
 
 func (c *change) recordInspection(inventory *berthv1.MachineInventory) error {
-	m := c.m
+	m, first := c.m, c.m.GetInventory() == nil
 	if err := c.setInventory(inventory); err != nil {
 		return err
 	}
@@ -161,9 +161,11 @@ func (c *change) recordInspection(inventory *berthv1.MachineInventory) error {
 		c.markDirty()
 	case found: // the owner did not write this data, so it must not overwrite it
 		c.endAlloc(c.alloc(), berthv1.Alloc_failed, "machine "+m.GetName()+" holds unknown data")
-		m.Dirty, m.Owner, m.AllocId = true, nil, ""
+		m.Dirty, m.Owner, m.AllocId, m.DataNamespace = true, nil, "", ""
 	default:
-		m.Dirty = false
+		if m.Dirty = false; first {
+			c.recordNoData()
+		}
 	}
 	return nil
 }
@@ -201,7 +203,7 @@ func (c *change) recordCleaning(op *berthv1.MachineOperation) {
 		d.Blank = d.GetBlank() || writes(op, d)
 	}
 	if erasesAll(op, inventory.GetDisks()) {
-		m.DataNamespace = ""
+		c.recordNoData()
 	}
 	if !holdsData(inventory) {
 		m.CleanPending, m.Installation = false, nil

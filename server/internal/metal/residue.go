@@ -12,6 +12,10 @@ const secureErase = "secure-erase"
 // residueLevel is the feature level of Machine.data_namespace.
 const residueLevel = 5
 
+// noData is the Machine.data_namespace of disks that hold no namespace's data. An empty value means that
+// their past is unknown.
+const noData = "-"
+
 // ownerNamespace returns the owner's namespace in the form of Machine.data_namespace.
 func (c *change) ownerNamespace() string {
 	name := c.m.GetOwner().GetNamespace()
@@ -25,9 +29,26 @@ func (c *change) recordData() {
 	}
 }
 
-// holdsForeignData reports whether a quicker cleaning has left data of another namespace than the owner's.
+// recordNoData records that the disks are new or securely erased.
+func (c *change) recordNoData() {
+	if c.view.FeatureLevel() >= residueLevel {
+		c.m.DataNamespace = noData
+	}
+}
+
+// holdsForeignData reports whether a quicker cleaning may have left data of another namespace than the owner's.
 func (c *change) holdsForeignData() bool {
-	return c.m.GetDataNamespace() != "" && c.m.GetDataNamespace() != c.ownerNamespace()
+	m := c.m
+	switch {
+	case m.GetDataNamespace() != "":
+		return m.GetDataNamespace() != noData && m.GetDataNamespace() != c.ownerNamespace()
+	case c.view.FeatureLevel() < residueLevel:
+		return false
+	case m.GetDirty() || m.GetInstallation() != nil: // the owner has used the disks since before residueLevel
+		return false
+	}
+	last := m.GetLastOperation()
+	return last.GetKind() != berthv1.MachineOperation_clean || !erasesAll(last, m.GetInventory().GetDisks())
 }
 
 // erasesAll reports whether an operation securely erases every disk.

@@ -39,3 +39,24 @@ func TestDisksAreErasedBetweenNamespaces(t *testing.T) {
 		})
 	}
 }
+
+func TestDisksWithAnUnknownPastAreErased(t *testing.T) {
+	for method, want := range map[string]string{
+		"metadata":  "m1 clean m1-data m1-root, m1 deploy m1-root",
+		secureErase: "m1 deploy m1-root",
+		"":          "m1 boot", // not cleaned, so its job gets it back with the data
+	} {
+		inBubble(t, func(f *fixture) {
+			conductor := f.deployed()
+			f.stopJob("db", false)
+			f.equal(conductor.work(), "m1 power_off")
+			if method != "" {
+				f.must(f.operate("m1", &berthv1.OperateMachineRequest{Action: "clean", Method: method}))
+				f.equal(conductor.work(), "m1 clean m1-data m1-root")
+			}
+			f.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: residueLevel}}})
+			f.submit(f.job("db", "", debian))
+			f.equal(conductor.work(), want)
+		})
+	}
+}

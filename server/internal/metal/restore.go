@@ -33,6 +33,9 @@ func (c *change) distrust() {
 	m := c.m
 	m.Restored, m.OrderRevision = true, 0
 	c.assign(&berthv1.MachineLease{InstanceId: "restored/" + uuid.NewString()}) // see revokedLease
+	if !m.GetDirty() {                                                          // any namespace may have used it since
+		m.DataNamespace, m.LastOperation = "", nil
+	}
 	if m.GetQuarantine() != nil {
 		return
 	}
