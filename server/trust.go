@@ -85,6 +85,7 @@ func (s *Server) initTrust() error {
 		return nil
 	}
 	s.transport.ID, s.trust.Permissive = s.ID(), s.transport.Permissive
+	s.transport.OnUnrecorded = s.trust.RecordUnconfirmed
 	_, err := s.transport.Certificate()
 	return err
 }

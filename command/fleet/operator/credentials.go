@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const confirmHint = "Revoke or reset those that you withdrew after the snapshot, and enable the others with:\n  berth operator snapshot confirm node token user\n"
+const confirmHint = "Revoke or reset those that you withdrew after the snapshot, and enable the others with:\n  berth operator snapshot confirm node peering token user\n"
 
 // PrintUnconfirmed lists the credentials that a restore has disabled, and says how to enable them.
 func PrintUnconfirmed(a *cli.App, credentials []*berthv1.UnconfirmedCredential) {
@@ -43,7 +43,7 @@ func (a *app) snapshotCredentials() *cobra.Command {
 
 func (a *app) snapshotConfirm() *cobra.Command {
 	return a.WithOutput(a.Remote("confirm CREDENTIAL...", "Enable credentials that a restore has disabled",
-		"CREDENTIAL is node, token or user for all of that kind, or KIND/NAME or KIND/ID for one. A user gets back the password that the snapshot has.",
+		"CREDENTIAL is node, peering, token or user for all of that kind, or KIND/NAME or KIND/ID for one. A user gets back the password that the snapshot has.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			confirmed, err := c.Auth.ConfirmCredentials(ctx, &berthv1.ConfirmCredentialsRequest{Credentials: args})
 			if err != nil {

@@ -38,6 +38,7 @@ func Amend(snapshot *state.Store, live *state.View, reseal Reseal, now time.Time
 			err = narrow(tx, old, live, reseal)
 		} else {
 			disable(tx, old, now)
+			keepLaterNodes(tx, old, live)
 		}
 		tx.RecordRestore()
 		// The administrator who restores the snapshot must not be locked out. These tokens prove root on a server's host.
@@ -70,6 +71,18 @@ func disable(tx *state.Tx, old *state.View, now time.Time) {
 	}
 	for t := range old.JoinTokens() {
 		tx.DeleteJoinToken(t.GetId())
+	}
+	for _, r := range activePeerings(old) {
+		disablePeering(tx, r)
+	}
+}
+
+// keepLaterNodes keeps the joins and revocations that the running cluster has, and the snapshot lacks.
+func keepLaterNodes(tx *state.Tx, old, live *state.View) {
+	for c := range live.NodeCertificates() {
+		if c.GetJoinTime().AsTime().After(old.NodeCertificate(c.GetNodeId()).GetJoinTime().AsTime()) {
+			tx.PutNodeCertificate(c)
+		}
 	}
 }
 

@@ -131,7 +131,13 @@ func TestUnknownHistoryDisablesCredentials(t *testing.T) {
 		"an older state":   storeOf(saved),
 	} {
 		v := restore(t, storeOf(saved, func(*state.Tx) {}), live)
-		if got, want := names(Unconfirmed(v, now)), " node/n1 token/deleted token/kept token/revoked user/alice user/bob user/carol"; got != want {
+		want := " token/deleted token/kept token/revoked user/alice user/bob user/carol"
+		if !live.NodeCertificate("n1").GetRevoked() {
+			want = " node/n1" + want
+		} else if !v.NodeCertificate("n1").GetRevoked() || !v.NodeCertificate("n2").GetRevoked() {
+			t.Errorf("%s: a known revocation is lost", name)
+		}
+		if got := names(Unconfirmed(v, now)); got != want {
 			t.Errorf("%s: got%s", name, got)
 		}
 		if v.Token("login") != nil || v.JoinToken("join") != nil {

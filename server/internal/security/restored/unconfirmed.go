@@ -12,13 +12,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // The values of UnconfirmedCredential.kind.
 const (
-	kindNode  = "node"
-	kindToken = "token"
-	kindUser  = "user"
+	kindNode    = "node"
+	kindPeering = "peering"
+	kindToken   = "token"
+	kindUser    = "user"
 )
 
 // Unconfirmed returns the credentials that wait for an administrator, sorted by kind and name.
@@ -26,6 +28,11 @@ func Unconfirmed(view *state.View, now time.Time) (all []*berthv1.UnconfirmedCre
 	for c := range view.NodeCertificates() {
 		if c.GetUnconfirmed() {
 			all = append(all, &berthv1.UnconfirmedCredential{Kind: kindNode, Id: c.GetNodeId(), Name: c.GetNodeName(), CreateTime: c.GetJoinTime()})
+		}
+	}
+	for _, r := range activePeerings(view) {
+		if peerroutes.IsUnconfirmed(r) {
+			all = append(all, &berthv1.UnconfirmedCredential{Kind: kindPeering, Id: r.GetName(), Name: r.GetName(), CreateTime: r.GetCreateTime()})
 		}
 	}
 	for t := range view.Tokens("") {
@@ -47,13 +54,13 @@ func Unconfirmed(view *state.View, now time.Time) (all []*berthv1.UnconfirmedCre
 // Select returns the credentials that selectors name, as in ConfirmCredentialsRequest.
 func Select(all []*berthv1.UnconfirmedCredential, selectors []string) ([]*berthv1.UnconfirmedCredential, error) {
 	if len(selectors) == 0 {
-		return nil, problem.New(problem.Invalid, "credentials", "no credential specified").WithRemedy("use node, token or user, or KIND/NAME for one of them")
+		return nil, problem.New(problem.Invalid, "credentials", "no credential specified").WithRemedy(selectorRemedy)
 	}
 	selected := map[*berthv1.UnconfirmedCredential]bool{}
 	for _, selector := range selectors {
 		kind, name, single := strings.Cut(selector, "/")
-		if kind != kindNode && kind != kindToken && kind != kindUser {
-			return nil, problem.New(problem.Invalid, "credentials", "invalid credential %.80q", selector).WithRemedy("use node, token or user, or KIND/NAME for one of them")
+		if !slices.Contains([]string{kindNode, kindPeering, kindToken, kindUser}, kind) {
+			return nil, problem.New(problem.Invalid, "credentials", "invalid credential %.80q", selector).WithRemedy(selectorRemedy)
 		}
 		matches := 0
 		for _, c := range all {
@@ -72,7 +79,10 @@ func Select(all []*berthv1.UnconfirmedCredential, selectors []string) ([]*berthv
 	return slices.DeleteFunc(slices.Clone(all), func(c *berthv1.UnconfirmedCredential) bool { return !selected[c] }), nil
 }
 
-const listCommand = "berth operator snapshot credentials"
+const (
+	listCommand    = "berth operator snapshot credentials"
+	selectorRemedy = "use node, peering, token or user, or KIND/NAME for one of them"
+)
 
 // Feature reports unconfirmed credentials as a problem.
 func Feature(h *feature.Host) feature.Feature {

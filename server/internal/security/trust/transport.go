@@ -44,6 +44,8 @@ type Transport struct {
 	Legacy     *tls.Config
 	// OnKeys is called whenever the keys may have changed.
 	OnKeys func()
+	// OnUnrecorded is called with a node that is refused because a restored state lacks its certificate.
+	OnUnrecorded func(identity.Principal)
 
 	peers sync.Map // of *peerConn
 
@@ -92,16 +94,19 @@ func (t *Transport) VerifyPeer(p identity.Principal) error {
 	if p.Kind != identity.Node {
 		return nil
 	}
-	return checkRevocation(p, t.Store.NodeCertificate(p.ID))
+	record := t.Store.NodeCertificate(p.ID)
+	if isUnrecorded(t.Store, p, record) {
+		return errUnconfirmed(p)
+	}
+	return checkRevocation(p, record)
 }
 
 // checkRevocation returns an error if a node's certificate was revoked or replaced. It accepts a
 // certificate that is newer than its record or has no record, because this server may lag behind
-// the leader, or the state may come from an older snapshot.
+// the leader.
 func checkRevocation(p identity.Principal, record *berthv1.NodeCertificate) error {
 	if record.GetUnconfirmed() {
-		return problem.New(problem.Unauthenticated, "", "the certificate of node %q is disabled since the cluster was restored from a snapshot", p.Name).
-			WithRemedy("run berth operator snapshot confirm node/%s", p.ID)
+		return errUnconfirmed(p)
 	}
 	cause := "was revoked"
 	switch order := pki.JoinTime(p.Certificate).Compare(record.GetJoinTime().AsTime()); {
@@ -120,8 +125,11 @@ func (t *Transport) admit(conn *peerConn, chain []*x509.Certificate) ([][]*x509.
 		t.peers.Store(conn, p) // store before verifying, so that a concurrent revocation finds the connection
 	}
 	verified, err := t.Keys.CA().VerifyClient(chain)
-	if err == nil {
-		err = t.VerifyPeer(p)
+	if err != nil {
+		return nil, err
+	}
+	if err = t.VerifyPeer(p); err != nil && isUnrecorded(t.Store, p, t.Store.NodeCertificate(p.ID)) {
+		t.OnUnrecorded(p)
 	}
 	return verified, err
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
+	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // Trust is the cluster's SPIFFE authority. *spiffe.Authority implements it.
@@ -114,7 +115,7 @@ func (m *Manager) Run(ctx context.Context) {
 	t := &term{Manager: m, ctx: ctx, peers: map[string]*peer{}}
 	t.peerings = &controller.Controller[controller.Key]{
 		Name: traffickind.Peering.Name, Log: m.cfg.Log, Workers: 8, MaxBackoff: m.timing.maxBackoff, Reconcile: t.reconcile,
-		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, traffickind.Peering.Name)},
+		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, traffickind.Peering.Name), m.confirmations()},
 	}
 	t.publisher = t.newPublisher()
 	m.setTerm(t)
@@ -125,6 +126,15 @@ func (m *Manager) Run(ctx context.Context) {
 	wg.Wait()
 	m.setTerm(nil)
 	t.wg.Wait()
+}
+
+// confirmations returns a source of the peerings that are confirmed after a restore, which changes only their status.
+func (m *Manager) confirmations() controller.Source[controller.Key] {
+	return controllers.FeedOf(m.cfg.Store, traffickind.Peering.Name, []state.Table{state.TableResources}, func(c *state.Change, add func(controller.Key)) {
+		if before, _ := c.Before().(*berthv1.Resource); before.GetKind() == traffickind.Peering.Name && peerroutes.IsUnconfirmed(before) {
+			add(controller.Key{Name: before.GetName()})
+		}
+	})
 }
 
 func (m *Manager) setTerm(t *term) {

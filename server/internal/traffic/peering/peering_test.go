@@ -11,8 +11,12 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/controllers"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/restored"
 	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
@@ -60,6 +64,36 @@ func TestEitherSideEndsAPeering(t *testing.T) {
 			}
 			connect(b, a)
 			b.awaitImports("web/http")
+		})
+	}
+}
+
+func TestRestoredPeeringWaitsForConfirmation(t *testing.T) {
+	for _, restores := range []string{"issuer", "joiner"} {
+		t.Run(restores, func(t *testing.T) {
+			a, b := newCluster(t, "eu"), newCluster(t, "us")
+			if connect(a, b); restores == "joiner" {
+				a, b = b, a
+			}
+			region := b.cfg.Region
+			a.stop()
+			b.await(a.cfg.Region, stateDisconnected, "")
+			a.must(restored.Amend(a.store, state.New().View(), nil, time.Now()))
+			a.lead()
+			term := a.currentTerm()
+			_, err := term.reconcile(t.Context(), controller.Key{Name: region})
+			a.must(err)
+			a.await(region, stateUnconfirmed, "snapshot confirm peering/"+region)
+			term.withPeer(region, func(p *peer) {
+				if p.stopDialer != nil || term.listener != nil {
+					t.Error("an unconfirmed peering dials or listens")
+				}
+			})
+			a.must(controllers.Commit(t.Context(), a.cfg.Propose, func(e *berthv1.LogEntry) {
+				confirmed := &berthv1.UnconfirmedCredentials{Credentials: restored.Unconfirmed(a.store.View(), time.Now())}
+				e.Fact = &berthv1.LogEntry_CredentialsConfirmed{CredentialsConfirmed: confirmed}
+			}))
+			a.await(region, stateConnected, "")
 		})
 	}
 }

@@ -17,6 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/resourcerules"
+	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // The values of PeeringStatus.state, and stateSlow, which is never stored.
@@ -28,7 +29,8 @@ const (
 	stateConnected    = "connected"
 	stateDisconnected = "disconnected"
 	stateIncompatible = "incompatible"
-	stateEnded        = "ended"
+	stateEnded        = peerroutes.StateEnded
+	stateUnconfirmed  = peerroutes.StateUnconfirmed
 	stateSlow         = "slow"
 )
 
@@ -53,7 +55,7 @@ func final(s *berthv1.PeeringStatus) bool {
 
 // listens reports whether the peer may connect to this cluster.
 func listens(s *berthv1.PeeringStatus) bool {
-	return !s.GetDials() && len(s.GetTokenHash())+len(s.GetPeerKey()) > 0
+	return !s.GetDials() && len(s.GetTokenHash())+len(s.GetPeerKey()) > 0 && s.GetState() != stateUnconfirmed
 }
 
 // finish puts a record in a final state.
@@ -72,6 +74,8 @@ func (t *term) reconcile(ctx context.Context, key controller.Key) (again time.Du
 	switch {
 	case final(s):
 		err = t.discard(ctx, region)
+	case s.GetState() == stateUnconfirmed:
+		t.disconnect(region)
 	case s.GetDials():
 		t.startDialer(region)
 	case listens(s):
@@ -137,7 +141,7 @@ func (t *term) update(ctx context.Context, region string, edit func(*record) err
 				return err
 			}
 		}
-		if !final(rec.PeeringStatus) {
+		if !final(rec.PeeringStatus) && rec.GetState() != stateUnconfirmed {
 			t.withPeer(region, func(p *peer) { rec.State, rec.reason = t.derive(rec, p) })
 		}
 		status := &berthv1.ResourceStatus{

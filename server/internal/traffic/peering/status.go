@@ -136,7 +136,7 @@ func (m *Manager) Collect(ch chan<- prometheus.Metric) {
 			gauge(roundTripMetric, p.GetRoundTrip().AsDuration().Seconds(), p.GetRegion())
 		}
 	}
-	for _, s := range []string{stateWaiting, stateExpired, stateJoining, stateRefused, stateConnected, stateSlow, stateDisconnected, stateIncompatible, stateEnded} {
+	for _, s := range []string{stateWaiting, stateExpired, stateJoining, stateRefused, stateConnected, stateSlow, stateDisconnected, stateIncompatible, stateEnded, stateUnconfirmed} {
 		gauge(peersMetric, counts[s], s)
 	}
 	m.metrics.sentServices.Collect(ch)
