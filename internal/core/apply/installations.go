@@ -29,6 +29,8 @@ const (
 	// deployed is the state of an installation whose latest operation has succeeded.
 	deployed      = "deployed"
 	listCatalogue = "berth pack catalogue lists the packs"
+	// hiddenArchive is what a viewer gets instead of a pack's files.
+	hiddenArchive = "HIDDEN-FROM-VIEWERS"
 )
 
 // installations handles installed packs. An object's Stored is its resource of the kind pack.
@@ -71,10 +73,16 @@ func (h installations) readSource(ctx context.Context, id ID, record *berthv1.In
 			return err
 		}
 	}
+	hidden := false
 	content, err := packkind.PackContentOf(id.Name, revision, func(name string) (*berthv1.Resource, error) {
-		return h.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: packkind.PackArchive.Name, Namespace: id.Namespace, Name: name})
+		r, err := h.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: packkind.PackArchive.Name, Namespace: id.Namespace, Name: name})
+		hidden = hidden || packkind.PackArchive.Spec(r).GetData() == hiddenArchive
+		return r, err
 	})
-	m.Source = revision.GetSource()
+	if m.Source = revision.GetSource(); hidden {
+		m.Files = map[string]string{"pack.hcl": hiddenArchive}
+		return nil
+	}
 	setFiles(m, content.GetFiles())
 	return err
 }

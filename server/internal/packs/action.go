@@ -30,6 +30,7 @@ func (m *Manager) RunAction(ctx context.Context, namespace string, q *berthv1.Ru
 	case stateStopped:
 		return problem.New(problem.Conflict, "name", "%q is stopped", s.name).WithRemedy("run %s %s", problem.Command("berth pack start"), s.name)
 	}
+	s.forViewers = true // the capability to run a command or a job is checked when it starts
 	r, err := s.rendered(ctx)
 	if err != nil {
 		return err

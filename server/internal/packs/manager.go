@@ -99,6 +99,9 @@ type session struct {
 	network string
 	// keptGroups is the value of InstalledPack.security_groups.
 	keptGroups []string
+	// forViewers is set if the call may use files and values that are hidden from its caller, because it does not
+	// return or copy them. hidden is set once it has.
+	forViewers, hidden bool
 }
 
 // open returns a session, whose api the caller must close.

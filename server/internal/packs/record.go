@@ -139,7 +139,7 @@ func split(content *berthv1.PackContent) (parts []*berthv1.PackArchive, _ error)
 // content returns the files and values of a revision.
 func (s *session) content(ctx context.Context, revision *berthv1.PackRevision) (*pack.Pack, *berthv1.PackContent, error) {
 	content, err := packkind.PackContentOf(s.name, revision, func(name string) (*berthv1.Resource, error) {
-		return s.api.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: packkind.PackArchive.Name, Namespace: s.namespace, Name: name})
+		return s.archive(ctx, name)
 	})
 	if err != nil {
 		return nil, nil, err

@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
+	"github.com/berthd/berth/server/internal/security/specsecret"
 )
 
 // packService installs and operates packs.
@@ -86,6 +87,9 @@ func (s packService) GetPack(ctx context.Context, q *berthv1.GetPackRequest) (*b
 }
 
 func (s packService) ChangePack(q *berthv1.ChangePackRequest, stream grpc.ServerStreamingServer[berthv1.PackProgress]) error {
+	if err := specsecret.CheckComplete(q); err != nil {
+		return err
+	}
 	ctx, user := stream.Context(), ""
 	if p := identity.FromContext(ctx); p.Kind != identity.Anonymous {
 		user = p.Name

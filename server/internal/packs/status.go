@@ -80,9 +80,12 @@ func (m *Manager) Status(ctx context.Context, namespace, name string) (*berthv1.
 	if last := latest(s.record); last.GetResult() == "" && status.GetSummary().GetState() != stateChanging {
 		last.Result = stateInterrupted
 	}
+	s.forViewers = true
 	r, err := s.rendered(ctx)
 	if problem.Is(err, problem.Invalid) { // a newer Berth may refuse the stored files
-		status.Summary.Reason = "the installed files are invalid: " + problem.From(err).Reason
+		if status.Summary.Reason = "the installed files are invalid"; !s.hidden { // the cause may quote a value
+			status.Summary.Reason += ": " + problem.From(err).Reason
+		}
 		return status, nil
 	} else if err != nil {
 		return nil, err
@@ -90,6 +93,9 @@ func (m *Manager) Status(ctx context.Context, namespace, name string) (*berthv1.
 	status.Info = r.Info
 	for name, value := range r.Explicit {
 		status.Values[name] = pack.Text(value)
+	}
+	if s.hidden {
+		hideValues(status)
 	}
 	return status, nil
 }

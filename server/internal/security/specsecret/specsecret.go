@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -21,8 +23,11 @@ const Placeholder = "HIDDEN-FROM-VIEWERS"
 
 // The names are in lower case without underscores, because a driver config may use either spelling of a field.
 var (
-	secretTexts = map[string]bool{"userdata": true, "vendordata": true, "networkconfig": true, "passwordhash": true}
-	secretMaps  = map[string]bool{"env": true, "headers": true, "requestheaders": true}
+	secretTexts = map[string]bool{
+		"userdata": true, "vendordata": true, "networkconfig": true, "passwordhash": true,
+		"command": true, "args": true, "entrypoint": true, "changescript": true, "cmdline": true,
+	}
+	secretMaps = map[string]bool{"env": true, "headers": true, "requestheaders": true}
 )
 
 var (
@@ -34,8 +39,13 @@ var (
 
 // Hide replaces the secrets in a job, a resource or a part of one.
 func Hide(m proto.Message) {
-	if job, ok := m.(*berthv1.Job); ok {
-		job.Source, job.Payload = nil, nil // the source repeats every value
+	switch m := m.(type) {
+	case *berthv1.Job:
+		m.Source, m.Payload = nil, nil // the source repeats every value
+	case *berthv1.Resource:
+		if m.GetKind() == packkind.PackArchive.Name {
+			m.Spec = resource.Encode(&berthv1.PackArchive{Data: Placeholder})
+		}
 	}
 	walkMessage(m.ProtoReflect(), "", hide)
 }
