@@ -2,6 +2,7 @@ package replication
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/internal/storage/storagekind"
@@ -37,6 +38,7 @@ func describe(r *feature.Report, res *berthv1.Resource, p *feature.Problem) {
 	switch role := s.GetRole(); {
 	case s.GetDiverged() && role != berthv1.RoleDiscarding:
 		p.Summary, p.Critical, p.Settling = "has diverged from region "+s.GetPeer(), true, false
+		p.Cause = strings.Join(append([]string{p.Cause}, s.GetWarnings()...), "; ")
 	case role == berthv1.RoleDemoting || role == berthv1.RolePromoting || role == berthv1.RoleDiscarding:
 		p.Summary, p.Critical, p.Settling = "is still "+role, role != berthv1.RoleDiscarding, lasted < operationGrace
 	case late(s, storagekind.Replication.Spec(res).GetSchedule(), r.Now):

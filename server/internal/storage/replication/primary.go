@@ -97,6 +97,7 @@ func (u *unit) offer(ctx context.Context) (refusal, _ error) {
 		return nil, err
 	}
 	u.peerLevel = cmp.Or(peer.GetFeatureLevel(), unreportedLevel)
+	s.Warnings = lossWarnings(u.peerLevel, s)
 	if observe(s, peer); s.GetDiverged() {
 		return nil, errDiverged
 	} else if peer.GetRefused() || peer.GetRole() != berthv1.RoleStandby {

@@ -2,6 +2,7 @@ package replication
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -158,4 +159,14 @@ func lostAt(level uint32, round *berthv1.ReplicationRound) string {
 		return "hardware_version"
 	}
 	return ""
+}
+
+// lossWarnings returns the primary's warnings about a peer with a feature level. Unlike the reason, they stay
+// while the peer is unreachable and after it has failed over, which that site cannot be made to refuse.
+func lossWarnings(level uint32, s *berthv1.ReplicationStatus) []string {
+	lost := lostAt(level, s.GetRound())
+	if lost == "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("region %s runs an earlier release, so a failover drops the VM's %s and its other newer settings; set them again after upgrading that site", s.GetPeer(), lost)}
 }

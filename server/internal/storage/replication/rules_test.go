@@ -238,6 +238,9 @@ func TestSettingsThatAnEarlierSiteLoses(t *testing.T) {
 		if reason := u.reason(nil); (reason == "") != (want == "") {
 			t.Errorf("with %q, the replication's reason is %q", want, reason)
 		}
+		if got := lossWarnings(unreportedLevel, u.status); (got == nil) != (want == "") || lossWarnings(berthv1.FeatureLevel(), u.status) != nil {
+			t.Errorf("with %q, the warnings are %q", want, got)
+		}
 	}
 	if got := lostAt(unreportedLevel, nil); got != "" {
 		t.Errorf("a volume loses %q", got)

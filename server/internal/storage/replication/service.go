@@ -222,7 +222,13 @@ func (u *unit) takeOver(ctx context.Context, force bool) (resp *response, err er
 
 // DiscardReplication implements ReplicationService.
 func (s *Service) DiscardReplication(ctx context.Context, q *berthv1.ReplicationRequest) (*response, error) {
-	_, err := s.with(ctx, keyOf(q), func(u *unit) (*response, error) { return nil, u.beginDiscard(ctx) })
+	var lost []string
+	_, err := s.with(ctx, keyOf(q), func(u *unit) (*response, error) {
+		if u.role() == berthv1.RolePrimary { // the VM that has the settings is about to be deleted
+			lost = u.status.GetWarnings()
+		}
+		return nil, u.beginDiscard(ctx)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +237,9 @@ func (s *Service) DiscardReplication(ctx context.Context, q *berthv1.Replication
 		case berthv1.RoleDiscarding:
 			return nil, nil
 		case berthv1.RoleStandby:
-			return u.response(nil), nil
+			resp := u.response(nil)
+			resp.Warnings = append(resp.Warnings, lost...)
+			return resp, nil
 		}
 		return nil, u.errRole("a failover has cancelled the command")
 	})
