@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/berthd/berth/agent/internal/core/discovery"
 	"github.com/berthd/berth/agent/internal/core/inventory"
@@ -65,6 +66,8 @@ type Agent struct {
 	conductor *conductor.Conductor // nil unless Config.Metal is set
 	peers     *imagepeer.Node      // nil unless Config.ImagePeers is set
 	rebooted  bool
+	// isolatesSince is when an agent of feature level 5 or higher first ran on the node.
+	isolatesSince time.Time
 
 	node       atomic.Pointer[berthv1.Node]
 	reloadable atomic.Pointer[reloadable]
@@ -109,6 +112,9 @@ func New(cfg Config) (*Agent, error) {
 		cfg: cfg, log: cfg.Logger, store: st, volumes: volumes, drivers: map[string]drivers.Driver{},
 		inventory: inventory.New(cfg.Root, cfg.DataDir), sessionDone: make(chan struct{}),
 		telemetry: telemetry.NewReporter(), catalog: discovery.New(), storages: storageProber{dirs: cfg.Storage, inFlight: map[string]chan error{}},
+	}
+	if a.isolatesSince, err = isolatesSince(filepath.Join(cfg.DataDir, "agent"), time.Now()); err != nil { // a full disk must not stop the agent
+		a.log.Warn("cannot record the time of the agent's upgrade", "error", err)
 	}
 	if a.resources, err = resources.Load(st); err != nil {
 		st.Close()

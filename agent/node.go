@@ -189,6 +189,7 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 		n.Address = a.defaultAddress(n.GetHardware().GetNics())
 	}
 	a.cfg.Repair.advertise(n)
+	a.addOldDefaults(n.Attributes)
 	for _, d := range infos {
 		prefix := "driver." + d.GetName()
 		n.Attributes[prefix] = strconv.FormatBool(d.GetHealthy())

@@ -14,7 +14,7 @@ import (
 // sharedKinds are those on which the traffic of all tenants depends.
 var sharedKinds = []string{networkkind.OVN.Name, networkkind.ExternalNetwork.Name, networkkind.BGP.Name}
 
-var health = feature.HealthSource{Kinds: sharedKinds, OldDefaults: []func(*feature.Report){findOpenNetworks}, Find: func(_ context.Context, r *feature.Report) {
+var health = feature.HealthSource{Kinds: sharedKinds, OldDefaults: []func(*feature.Report){findOpenNetworks, findSharedBridges}, Find: func(_ context.Context, r *feature.Report) {
 	for _, kind := range sharedKinds {
 		r.Unready(resource.Lookup(kind).About(), func(_ *berthv1.Resource, p *feature.Problem) { p.Critical = true })
 	}

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -23,24 +24,59 @@ func findOpenNetworks(r *feature.Report) {
 		if g.Group.BehindNAT() && hasUserModeNetwork(r.View, g) {
 			r.Add(g.Problem("user-network", "is on QEMU's user-mode network", "the guest reaches its node's loopback address", restart(g.Job)))
 		}
-		switch {
-		case g.ByTenant():
-			checkTenant(r, g)
-		case g.Group.GetNetwork() == nil && g.Group.HasContainers() && g.Group.UsesHostNetwork():
+		if refusal := missingGrant(r.View, g); refusal != nil {
+			r.Add(g.Problem("network-grant", "uses a network without a grant", refusal.Reason, refusal.Remedy))
+		} else if g.Group.GetNetwork() == nil && g.Group.HasContainers() && g.Group.UsesHostNetwork() {
 			r.Add(g.Problem("host-network", "runs containers in the host's network by default", "they reach the node's loopback address",
 				`add network { mode = "bridge" } with its ports, or mode = "host", and run: `+feature.Command("job run", g.Job.GetNamespace(), "FILE")))
+		}
+		if g.ByTenant() {
+			checkEgress(r, g)
 		}
 	}
 }
 
-func checkTenant(r *feature.Report, g feature.LiveGroup) {
+// missingGrant returns why the limits refuse the network of a tenant's group, or nil. An operator's resubmission
+// keeps that network, and grants nothing.
+func missingGrant(view *state.View, g feature.LiveGroup) *problem.Error {
 	namespace := g.Job.GetNamespace()
-	rights := securitykind.NetworkRights{Limits: projectpolicy.Of(r.View, namespace).Limits(projectpolicy.Tenant), Tenant: true}
-	resubmit := "as a tenant, or in a project: " + feature.Command("job run", namespace, "FILE")
-	if err := rights.Check(&berthv1.Job{Namespace: namespace, Groups: []*berthv1.Group{g.Group}}, nil); err != nil && g.SubmittedByTenant() {
-		refusal := problem.From(feature.FirstCause(err))
-		r.Add(g.Problem("network-grant", "uses a network without a grant", refusal.Reason, refusal.Remedy))
+	rights := securitykind.NetworkRights{Limits: projectpolicy.Of(view, namespace).Limits(projectpolicy.Tenant), Tenant: true}
+	if err := rights.Check(&berthv1.Job{Namespace: namespace, Groups: []*berthv1.Group{g.Group}}, nil); err != nil && g.EverSubmittedByTenant() {
+		return problem.From(feature.FirstCause(err))
 	}
+	return nil
+}
+
+// findSharedBridges lists the allocations that still reach another namespace's over a node's bridge. The bridge
+// exempts those that an earlier release attached, so that an upgrade cuts no connection.
+func findSharedBridges(r *feature.Report) {
+	type member struct {
+		group feature.LiveGroup
+		alloc *state.AllocRow
+	}
+	var exempt []member
+	first, shared := map[string]string{}, map[string]bool{} // by node: the first namespace, and whether there is another
+	for _, g := range r.LiveGroups() {
+		if g.Group.NetworkMode() != berthv1.NetworkBridge || g.Group.GetEnforceEgress() {
+			continue
+		}
+		for a := range g.Allocs() {
+			if node := a.NodeID(); feature.SetUpByOldAgent(r.View.Node(node), a.Alloc()) {
+				exempt, first[node] = append(exempt, member{g, a}), cmp.Or(first[node], a.Namespace())
+				shared[node] = shared[node] || first[node] != a.Namespace()
+			}
+		}
+	}
+	for _, m := range exempt {
+		if shared[m.alloc.NodeID()] {
+			r.Add(m.group.Problem("shared-bridge", "is not separated from other namespaces on its node's bridge", "an earlier release attached it",
+				feature.Command("alloc stop", m.alloc.Namespace(), m.alloc.ID().String())))
+		}
+	}
+}
+
+func checkEgress(r *feature.Report, g feature.LiveGroup) {
+	resubmit := "as a tenant, or in a project: " + feature.Command("job run", g.Job.GetNamespace(), "FILE")
 	if securitykind.NeedsEgress(g.Group) && !g.Group.GetEnforceEgress() {
 		if g.Job.GetOwner() != "" {
 			resubmit = restart(g.Job)

@@ -24,7 +24,7 @@ const (
 )
 
 func (a *Service) health() feature.HealthSource {
-	oldDefaults := []func(*feature.Report){findHostUsers, findUncountedMIG}
+	oldDefaults := []func(*feature.Report){findHostUsers, findUncountedMIG, findOldExecTasks, findSharedIMEX}
 	return feature.HealthSource{Kinds: []string{workloadkind.Sidecar.Name}, OldDefaults: oldDefaults, Find: func(_ context.Context, r *feature.Report) {
 		for job := range r.View.Jobs("", "") {
 			addIdleGPUs(r, job)

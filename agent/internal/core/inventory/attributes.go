@@ -14,6 +14,7 @@ type Attribute struct{ Name, Meaning string }
 
 // Attribute names. Those that end in a dot are prefixes.
 const (
+	AttrAgentIsolation = "agent.isolates_since"
 	AttrAgentVersion   = "agent.version"
 	AttrBIOSVersion    = "bios.version"
 	AttrBMC            = "bmc"
@@ -30,6 +31,7 @@ const (
 	AttrDiskTotal      = "disk.total"
 	AttrDNSAddress     = "dns.address"
 	AttrHugepages      = "hugepages."
+	AttrIMEX           = "imex"
 	AttrIOMMU          = "iommu"
 	AttrKernelName     = "kernel.name"
 	AttrKernelVersion  = "kernel.version"
@@ -49,6 +51,7 @@ const (
 // Attributes lists the attributes that an agent reports, for the reference page. Drivers add
 // "driver.<name>" and "driver.<name>.<key>".
 var Attributes = []Attribute{
+	{AttrAgentIsolation, "When an agent of feature level 5 or higher first ran on the node, in RFC 3339."},
 	{AttrAgentVersion, "Version of the agent."},
 	{AttrBIOSVersion, "Firmware version, from DMI."},
 	{AttrBMC, `"true" if the host has an in-band IPMI interface to its BMC.`},
@@ -65,6 +68,7 @@ var Attributes = []Attribute{
 	{AttrDiskTotal, "Disk space for allocations, in MiB."},
 	{AttrDNSAddress, "Address and port of the agent's DNS responder."},
 	{AttrHugepages, "Number of hugepages of a size: hugepages.2048k, hugepages.1048576k."},
+	{AttrIMEX, `"true" if GPU tasks get the NVIDIA IMEX channel that the servers assign.`},
 	{AttrIOMMU, `"true" if the IOMMU is enabled, so that devices can be passed through to VMs.`},
 	{AttrKernelName, "Name of the kernel: linux."},
 	{AttrKernelVersion, "Release of the kernel."},

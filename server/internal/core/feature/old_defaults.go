@@ -1,10 +1,13 @@
 package feature
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -37,17 +40,55 @@ func (g LiveGroup) ByTenant() bool {
 // SubmittedByTenant reports whether the group's submitter lacks the capability cluster-write. Earlier
 // releases did not record that, so it also judges by the author's current rights.
 func (g LiveGroup) SubmittedByTenant() bool {
-	if g.Job.GetByTenant() {
-		return true
+	return g.Job.GetByTenant() || isTenant(g.view, g.Job.GetNamespace(), g.Job.GetModifiedBy())
+}
+
+// EverSubmittedByTenant reports whether a tenant created the group's job, or submitted a version that is still stored.
+func (g LiveGroup) EverSubmittedByTenant() bool {
+	return g.SubmittedByTenant() || isTenant(g.view, g.Job.GetNamespace(), g.Job.GetCreatedBy()) ||
+		slices.ContainsFunc(g.view.JobVersions(g.Job.GetNamespace(), g.Job.GetName()), func(v *berthv1.Job) bool { return IsTenantsVersion(g.view, v) })
+}
+
+// IsTenantsVersion reports whether a tenant submitted a version of a job, which may be nil. It judges a version
+// from before Job.by_tenant by its author's current rights.
+func IsTenantsVersion(view *state.View, job *berthv1.Job) bool {
+	policy := view.Resource(securitykind.EgressPolicyRef()) // created when the cluster reached that field's feature level
+	if policy != nil && job.GetSubmitTime().AsTime().After(policy.GetCreateTime().AsTime()) {
+		return job.GetByTenant()
 	}
-	ns := g.view.Namespace(g.Job.GetNamespace())
-	kind, id, _ := strings.Cut(g.Job.GetModifiedBy().GetId(), ":")
-	if token := g.view.Token(id); kind == "token" && token != nil {
-		return acl.ForToken(token, g.view.Policy).Missing(acl.ClusterWrite) != 0
+	// A version that the servers submitted, such as an automatic revert, has no author.
+	return job.GetByTenant() || isTenant(view, job.GetNamespace(), cmp.Or(job.GetModifiedBy(), job.GetCreatedBy()))
+}
+
+func isTenant(view *state.View, namespace string, author *berthv1.Author) bool {
+	ns := view.Namespace(namespace)
+	kind, id, _ := strings.Cut(author.GetId(), ":")
+	if token := view.Token(id); kind == "token" && token != nil {
+		return acl.ForToken(token, view.Policy).Missing(acl.ClusterWrite) != 0
 	}
 	// The rights of a deleted author, and those that a user has through groups, are unknown here.
 	hasTenants := ns.GetDefaultQuota() != nil || len(ns.GetMembers()) > 0
-	return kind != "" && hasTenants && acl.ForUser(g.view.User(id), g.view.Policy).Missing(acl.ClusterWrite) != 0
+	return kind != "" && hasTenants && acl.ForUser(view.User(id), view.Policy).Missing(acl.ClusterWrite) != 0
+}
+
+// isolatesSince returns when a node's agent was upgraded to feature level 5, by the node's clock. It returns the zero
+// time until then, because restarting a task corrects nothing yet.
+func isolatesSince(node *berthv1.Node) time.Time {
+	since, _ := time.Parse(time.RFC3339, node.GetAttributes()["agent.isolates_since"])
+	return since
+}
+
+// StartedByOldAgent reports whether a task has run since before its node's agent was upgraded to feature level 5.
+func StartedByOldAgent(node *berthv1.Node, t *berthv1.TaskState) bool {
+	return t.GetPhase() == berthv1.TaskState_started && t.GetStartTime().AsTime().Before(isolatesSince(node))
+}
+
+// SetUpByOldAgent is like StartedByOldAgent for what an allocation keeps when its tasks restart, such as its network.
+func SetUpByOldAgent(node *berthv1.Node, a *berthv1.Alloc) bool {
+	return slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool {
+		// The creation time is from another clock, so it decides only if a restart has replaced the start time.
+		return StartedByOldAgent(node, t) || t.GetRestarts() > 0 && a.GetCreateTime().AsTime().Before(isolatesSince(node))
+	})
 }
 
 // Problem returns a warning about the group's job, or about the resource that owns the job. Problems of
