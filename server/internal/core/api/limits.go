@@ -66,17 +66,18 @@ func shareWarnings(ctx context.Context, view *state.View, namespace string) []st
 		namespace, float64(first.GetQuota().GetCpuMilli())/1000, first.GetQuota().GetMemoryMib())}
 }
 
-// limitRevert applies the limits to an automatic revert, as if the submitter of the failed version had asked for it.
-// The older version may predate them. Only its owner changes an owned job, so it has no such submitter.
+// limitRevert applies the limits to an automatic revert, with a tenant's rights if a tenant submitted the failed version
+// or the older one, which may predate them. Only its owner changes an owned job, so it has no such submitter.
 func (a *API) limitRevert(reverted *berthv1.Job) (*berthv1.Job, error) {
 	if reverted.GetOwner() != "" {
 		return reverted, nil
 	}
 	ctx, s := context.Background(), &feature.Submission{Op: feature.OpRevert, View: a.store.View(), Job: reverted}
-	if s.Stored().GetByTenant() {
+	older := s.View.JobVersion(reverted.GetNamespace(), reverted.GetName(), reverted.GetRevertedTo())
+	if feature.IsTenantsVersion(s.View, s.Stored()) || feature.IsTenantsVersion(s.View, older) {
 		ctx = rpc.WithCaller(ctx, &call{}) // the limits depend only on the lack of cluster-write
 		s.Job = proto.CloneOf(reverted)
-		s.Job.ByTenant = true
+		s.Job.ByTenant = s.View.FeatureLevel() >= securitykind.EgressPolicy.Since
 	}
 	for _, step := range a.admission {
 		if step.Phase != feature.Limit || step.On&s.Op == 0 {

@@ -29,3 +29,25 @@ func TestAutomaticRevertHasTheSubmittersLimits(t *testing.T) {
 		t.Errorf("an operator's revert: got %v, %v", job, err)
 	}
 }
+
+func TestAutomaticRevertToAnUnmarkedVersion(t *testing.T) {
+	c := newNetworkCluster(t)
+	submit := func(submitter, name, command string) {
+		c.rest(c.tokens[submitter], "POST", "/v1/jobs", `{"job": {"name": "`+name+`", "namespace": "shop", "groups": [{"name": "g", "tasks": [
+			{"name": "t", "driver": "exec", "config": {"command": "`+command+`"}}]}]}}`).contains(t, 200, "")
+	}
+	for name, submitters := range map[string][2]string{"tenant": {"shop", "shop"}, "both": {"shop", "operator"}, "operator": {"operator", "operator"}} {
+		submit(submitters[0], name, "true")
+		submit(submitters[1], name, "false")
+		versions := c.leader.api.store.View().JobVersions("shop", name)
+		if len(versions) != 2 || versions[0].GetByTenant() || versions[1].GetByTenant() {
+			t.Fatalf("the versions are not those of an earlier release: %v", versions)
+		}
+		_, err := c.leader.api.AdmitRevert(&berthv1.Job{Name: name, Namespace: "shop", Version: 3, RevertedTo: 1, Groups: []*berthv1.Group{{
+			Name: "g", Network: &berthv1.Network{Mode: berthv1.NetworkHost}, Tasks: []*berthv1.Task{{Name: "t", Driver: "container"}},
+		}}})
+		if problem.Is(err, problem.Denied) == (name == "operator") {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
