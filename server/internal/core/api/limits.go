@@ -74,7 +74,9 @@ func (a *API) limitRevert(reverted *berthv1.Job) (*berthv1.Job, error) {
 	}
 	ctx, s := context.Background(), &feature.Submission{Op: feature.OpRevert, View: a.store.View(), Job: reverted}
 	older := s.View.JobVersion(reverted.GetNamespace(), reverted.GetName(), reverted.GetRevertedTo())
-	if feature.IsTenantsVersion(s.View, s.Stored()) || feature.IsTenantsVersion(s.View, older) {
+	// An operator's recorded submission outweighs a guess about the older version's author.
+	guessed := !feature.RecordsSubmitter(s.View, s.Stored()) && feature.IsTenantsVersion(s.View, older)
+	if feature.IsTenantsVersion(s.View, s.Stored()) || older.GetByTenant() || guessed {
 		ctx = rpc.WithCaller(ctx, &call{}) // the limits depend only on the lack of cluster-write
 		s.Job = proto.CloneOf(reverted)
 		s.Job.ByTenant = s.View.FeatureLevel() >= securitykind.EgressPolicy.Since

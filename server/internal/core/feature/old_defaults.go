@@ -52,12 +52,17 @@ func (g LiveGroup) EverSubmittedByTenant() bool {
 // IsTenantsVersion reports whether a tenant submitted a version of a job, which may be nil. It judges a version
 // from before Job.by_tenant by its author's current rights.
 func IsTenantsVersion(view *state.View, job *berthv1.Job) bool {
-	policy := view.Resource(securitykind.EgressPolicyRef()) // created when the cluster reached that field's feature level
-	if policy != nil && job.GetSubmitTime().AsTime().After(policy.GetCreateTime().AsTime()) {
+	if RecordsSubmitter(view, job) {
 		return job.GetByTenant()
 	}
 	// A version that the servers submitted, such as an automatic revert, has no author.
 	return job.GetByTenant() || isTenant(view, job.GetNamespace(), cmp.Or(job.GetModifiedBy(), job.GetCreatedBy()))
+}
+
+// RecordsSubmitter reports whether a version of a job was submitted since the cluster has had Job.by_tenant.
+func RecordsSubmitter(view *state.View, job *berthv1.Job) bool {
+	policy := view.Resource(securitykind.EgressPolicyRef()) // created when the cluster reached that field's feature level
+	return policy != nil && job.GetSubmitTime().AsTime().After(policy.GetCreateTime().AsTime())
 }
 
 func isTenant(view *state.View, namespace string, author *berthv1.Author) bool {
