@@ -60,6 +60,7 @@ func (c *change) startNext() {
 // run boots the allocation's OS, and installs it first unless the root disk already has it.
 func (c *change) run() {
 	if c.holdsForeignData() {
+		c.m.DataNamespace = cmp.Or(c.m.GetDataNamespace(), unknownData)
 		c.clean(c.m.GetInventory().GetDisks(), secureErase, "the disks may hold the data of another namespace")
 		return
 	}

@@ -16,6 +16,10 @@ const residueLevel = 5
 // their past is unknown.
 const noData = "-"
 
+// unknownData replaces the empty value once an erasure is due, so that a rescue after a failed one does not make the
+// disks pass for the owner's.
+const unknownData = "?"
+
 // ownerNamespace returns the owner's namespace in the form of Machine.data_namespace.
 func (c *change) ownerNamespace() string {
 	name := c.m.GetOwner().GetNamespace()
