@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -71,5 +73,17 @@ func TestGuestReservesOnlyFreeMACs(t *testing.T) {
 	got := guestMACs{"b": many[1:2]}.update(users, guestMACs{"a": many, "b": nil, "c": many[:1]})
 	if want := (guestMACs{"a": many[2 : 2+maxGuestMACs], "b": many[1:2]}); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestGuestLosesForbiddenNameServers(t *testing.T) {
+	public, internal := netip.MustParseAddrPort("203.0.113.1:53"), netip.MustParseAddrPort("192.0.2.1:53")
+	excepted := true
+	l := &lease{endpoint: endpoint{Servers: []netip.AddrPort{internal, public}}, mayQuery: func(s netip.AddrPort) bool { return s == public || excepted }}
+	for _, want := range [][]netip.AddrPort{{internal, public}, {public}, {internal, public}} {
+		if got := l.allowedEndpoint().Servers; !slices.Equal(got, want) {
+			t.Errorf("with the exception %t: got %v, want %v", excepted, got, want)
+		}
+		excepted = !excepted
 	}
 }

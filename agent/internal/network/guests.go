@@ -29,23 +29,32 @@ type lease struct {
 	hostname string
 	conf     resolvConf
 	endpoint endpoint
+	// mayQuery is set for a VM on the bridge.
+	mayQuery func(server netip.AddrPort) bool
+}
+
+// allowedEndpoint returns the endpoint without the name servers that the guest may not reach. A running VM may get
+// enforce_egress, or lose an exception, after checkNameServers has accepted them.
+func (l *lease) allowedEndpoint() *endpoint {
+	e := l.endpoint
+	e.Servers = slices.DeleteFunc(slices.Clone(e.Servers), func(s netip.AddrPort) bool { return !l.mayQuery(s) })
+	return &e
 }
 
 // serveGuest serves DHCP and DNS to a VM, and takes its DNS over from an earlier standby process.
 func (h *Hook) serveGuest(t *hook.Task, a *attachment) error {
 	l := &lease{address: a.Network.Addresses[0], hostname: a.Network.Hostname, conf: resolvConfFor(t, a), endpoint: endpointOf(t, a)}
-	// A running VM may get enforce_egress, or lose an exception, after checkNameServers has accepted its servers.
-	l.endpoint.Servers = slices.DeleteFunc(l.endpoint.Servers, func(s netip.AddrPort) bool { return !h.confinement.mayQuery(t, a, s) })
+	l.mayQuery = func(server netip.AddrPort) bool { return h.confinement.mayQuery(t, a, server) }
 	if h.names != nil {
 		l.conf.servers = []netip.AddrPort{l.endpoint.Address}
 	}
 	if err := h.guests.add(t.ID, l, a.Bridge, h.names); err != nil {
 		return err
 	}
-	if !h.standby.has(t.ID, l.endpoint) {
+	if e := l.allowedEndpoint(); !h.standby.has(t.ID, *e) {
 		revokePermits(a.dir)
 		if h.names != nil {
-			h.addStandby(t, l.endpoint)
+			h.addStandby(t, *e)
 		}
 	}
 	return nil
@@ -117,7 +126,7 @@ func (g *guestServer) leaseOf(mac net.HardwareAddr) *lease {
 func (g *guestServer) endpointAt(client netip.Addr) *endpoint {
 	for _, v := range g.leases.Range {
 		if l := v.(*lease); l.address.Addr() == client {
-			return &l.endpoint
+			return l.allowedEndpoint()
 		}
 	}
 	return nil
