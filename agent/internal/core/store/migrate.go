@@ -35,7 +35,10 @@ func migrate(tx *bbolt.Tx, dataDir string) error {
 		return err
 	}
 	for ; done < uint64(len(migrations)); done++ {
-		if err := migrations[done](tx, dataDir); err != nil {
+		err := migrations[done](tx, dataDir)
+		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+			break // only a running agent can free space; its next start continues
+		} else if err != nil {
 			return fmt.Errorf("migration %d: %w", done+1, err)
 		}
 	}
