@@ -20,6 +20,10 @@ import (
 // saveInterval is how often the leader saves its measurements.
 const saveInterval = time.Minute
 
+// catchUpTime is how long a new leader leaves for copying the followers' steps before it adds to them. The pull from
+// the dead leader may come first.
+const catchUpTime = pageTimeout + 10*time.Second
+
 // Config is what a server needs to keep the archive.
 type Config struct {
 	// DataDir may be empty. The archive then lasts only until Run returns.
@@ -55,7 +59,9 @@ func (s *Store) maintain(path string, c Config) {
 	defer s.writerMu.Unlock()
 	err := s.ensureArchive(path, c)
 	if err == nil {
-		err = s.save(time.Now())
+		if now := time.Now(); now.UnixNano() >= s.saveFrom.Load() {
+			err = s.save(now)
+		}
 		if damage := s.archive.db.Damage(); damage != nil { // a reader or a pull may have found it
 			err = damage
 		}

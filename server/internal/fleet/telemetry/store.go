@@ -55,6 +55,8 @@ type Store struct {
 	// writerMu keeps Run from saving to the archive, or replacing it, during a pull. A step that is saved before a
 	// peer's fuller version arrives would be overwritten. It is locked before archiveMu.
 	writerMu sync.Mutex
+	// saveFrom is the Unix time in ns before which Run does not save, for the same reason.
+	saveFrom atomic.Int64
 	// archiveMu guards archive, which is nil unless Run has opened it. It is locked before mu. A save holds it
 	// exclusively, so that readers see each measurement once.
 	archiveMu  sync.RWMutex
@@ -91,6 +93,7 @@ func (s *Store) reset() {
 // Lead deletes expired data until ctx is cancelled, and then saves the history and empties the memory.
 func (s *Store) Lead(ctx context.Context) {
 	defer s.reset()
+	s.saveFrom.Store(time.Now().Add(catchUpTime).UnixNano())
 	wake.Signal(s.behind) // a follower may have copied more from the last leader
 	tick := time.NewTicker(pruneInterval)
 	defer tick.Stop()
