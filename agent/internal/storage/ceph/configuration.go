@@ -82,6 +82,7 @@ func (h *Host) configuration(m *berthv1.CephMember) string {
 		"mon_data": h.path("mon"), "mgr_data": h.path("mgr"), "mds_data": h.path("mds"), "mgr_module_path": h.path(modulesDir),
 		"auth_allow_insecure_global_id_reclaim": "false", "ms_bind_port_max": "7300",
 		"mon_data_avail_crit": strconv.FormatUint(h.space().criticalPercent(), 10),
+		"mon_data_avail_warn": strconv.FormatUint(h.space().warningPercent(), 10),
 		// Berth sets the number of copies, and reports a lack of redundancy.
 		"mon_allow_pool_size_one": "true", "mon_warn_on_pool_no_redundancy": "false", "mon_warn_on_too_few_osds": "false",
 		// In Debian 13, the default of osd_class_dir is a relative path.

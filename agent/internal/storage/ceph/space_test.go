@@ -21,3 +21,11 @@ func TestMonitorSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestMonitorWarnsBeforeItStops(t *testing.T) {
+	for sizeGiB, want := range map[uint64]uint64{0: 30, 10: 30, 100: 20, 250: 8, 4000: 1} {
+		if got := (space{size: sizeGiB << 30}).warningPercent(); got != want {
+			t.Errorf("%d GiB: warns at %d%%, want %d%%", sizeGiB, got, want)
+		}
+	}
+}
