@@ -34,6 +34,7 @@ func narrow(tx *state.Tx, old, live *state.View, reseal Reseal) error {
 	}
 	narrowNodes(tx, old, live)
 	narrowPeerings(tx, old, live)
+	narrowGrants(tx, old, live)
 	for r := range old.UserRecords() {
 		current := live.UserRecord(r.GetUser().GetId())
 		if current == nil {
