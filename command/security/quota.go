@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/internal/near"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/jobspec"
@@ -63,6 +64,9 @@ func setQuota(q *berthv1.Quota, limit string) error {
 			}
 		}
 	default:
+		if meant := mistypedQuota(key); meant != "" && text != "" {
+			return problem.New(problem.Invalid, "-quota", "unknown resource %q; did you mean %q?", key, meant)
+		}
 		var n uint64
 		n, err = amount(berthv1.Unit_UNIT_MILLI)
 		if q.DevicesMilli == nil {
@@ -73,6 +77,21 @@ func setQuota(q *berthv1.Quota, limit string) error {
 		}
 	}
 	return err
+}
+
+// mistypedQuota returns the resource that a key probably stands for, or "". Any other key is a kind of device, and plugins
+// can add kinds, so the quota would silently limit nothing. Short names are not compared, because "tpu" resembles "cpu".
+func mistypedQuota(key string) string {
+	word := strings.ToLower(key)
+	if key == "gpu" || strings.ContainsAny(key, "./") {
+		return ""
+	}
+	for prefix, name := range map[string]string{"cpu": "cpu", "core": "cpu", "gpu": "gpu", "mem": "memory", "ram": "memory", "disk": "disk", "alloc": "allocs"} {
+		if strings.HasPrefix(word, prefix) {
+			return name
+		}
+	}
+	return near.Word(word, []string{"memory", "storage", "allocs", "best_effort_cpu", "best_effort_memory"})
 }
 
 // borrowWarnings warns if the default limits keep tenants from reclaiming the quota that they lend.
