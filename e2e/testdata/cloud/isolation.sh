@@ -103,7 +103,7 @@ try() {
 	for entry in "${started[@]}"; do berth job stop -purge -detach -yes "$(cut -d' ' -f2 <<<"$entry")" >/dev/null; done
 }
 
-# gang KIND checks that members on two nodes reach each other on a port that they have not declared.
+# gang KIND checks that members on two nodes reach each other on a port that they have not declared, and know each other's names.
 gang() {
 	# shellcheck disable=SC2016 # expanded in the task
 	prints canary berth run -follow - <<END || fail "the members of a gang of $1 tasks do not reach each other"
@@ -113,7 +113,7 @@ job "gang-$1" {
     count = 2
     gang  = true
     constraint { operator = "distinct_hosts" }
-    $(task "$1" 'if [ $BERTH_RANK = 0 ]; then echo canary | busybox nc -l -p 4711; else for i in $(busybox seq 20); do busybox nc -w 3 $BERTH_LEADER_ADDR 4711 </dev/null && exit; busybox sleep 1; done; false; fi')
+    $(task "$1" 'if [ $BERTH_RANK = 0 ]; then echo canary | busybox nc -l -p 4711; else for i in $(busybox seq 20); do busybox grep -q \"^$BERTH_LEADER_ADDR g-0$\" /etc/hosts && busybox nc -w 3 $BERTH_LEADER_ADDR 4711 </dev/null && exit; busybox sleep 1; done; false; fi')
   }
 }
 END

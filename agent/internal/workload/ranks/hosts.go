@@ -29,11 +29,14 @@ func HostsSoFar(t *hook.Task) []byte {
 	return hosts
 }
 
-// nameMembers returns a hosts file in which the members' hostnames are their addresses in the tunnel, because
+// nameMembers returns a hosts file in which the members' hostnames resolve to their addresses in the roster, because
 // launchers exchange hostnames.
 func nameMembers(t *hook.Task, roster *berthv1.GangRoster) (drivers.Mount, error) {
 	members := roster.GetMembers()
-	hosts := fmt.Appendf(nil, "%s %s\n", members[roster.GetRank()].GetAddress(), t.Resolved.Network.Hostname)
+	var hosts []byte
+	if tunneled(roster) {
+		hosts = fmt.Appendf(nil, "%s %s\n", members[roster.GetRank()].GetAddress(), t.Resolved.Network.Hostname)
+	}
 	rank := 0
 	for _, g := range t.Job.GangOf(t.Group) {
 		for index := uint32(0); index < g.GetCount() && rank < len(members); index, rank = index+1, rank+1 {
@@ -45,7 +48,7 @@ func nameMembers(t *hook.Task, roster *berthv1.GangRoster) (drivers.Mount, error
 	// The hostname must not also resolve to the address on the bridge.
 	for line := range bytes.Lines(HostsSoFar(t)) {
 		onBridge := func(p netip.Prefix) bool { return bytes.HasPrefix(line, []byte(p.Addr().String()+" ")) }
-		if !slices.ContainsFunc(t.Resolved.Network.Addresses, onBridge) {
+		if !tunneled(roster) || !slices.ContainsFunc(t.Resolved.Network.Addresses, onBridge) {
 			hosts = append(hosts, line...)
 		}
 	}

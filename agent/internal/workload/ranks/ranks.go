@@ -80,10 +80,15 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 		return hook.Result{Env: env}, err
 	}
 	h.followMembers(t) // a gang of an earlier release gets its tunnel when its last member is replaced
-	if !tunneled(roster) {
+	// The names on a tenant network would become stale if members were replaced one by one.
+	onNetwork := t.Group.NetworkMode() == berthv1.NetworkTenant && t.Resolved.Network.Namespace != "" && complete(roster) && t.Job.RestartsTogether(t.Group)
+	if !tunneled(roster) && !onNetwork {
 		return hook.Result{Env: env}, nil
 	}
 	hosts, err := nameMembers(t, roster)
+	if onNetwork {
+		return hook.Result{Env: env, Mounts: []drivers.Mount{hosts}}, err
+	}
 	return hook.Result{Env: env, DefaultEnv: tunnelEnv, Mounts: []drivers.Mount{hosts}}, errors.Join(err, h.tunnelOf(t).connect(roster))
 }
 
