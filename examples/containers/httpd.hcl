@@ -12,7 +12,6 @@ variable "image" {
 job "httpd" {
   group "web" {
     network {
-      mode = "host"
       port "http" {}
     }
 

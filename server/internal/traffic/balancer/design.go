@@ -145,7 +145,7 @@ func inOwnTerms(refusal *problem.Error) error {
 	case strings.HasSuffix(refusal.Field, "node_pool"):
 		field, remedy = "node_pool", "set node_pool"
 	case strings.HasSuffix(refusal.Field, "mode"):
-		field, remedy = "network", "use a tenant network"
+		field, remedy = "network", "use a tenant network, and omit address_pool"
 	}
 	return problem.New(problem.Denied, field, "%s", refusal.Reason).WithRemedy("%s, or ask an operator to change the namespace's limits", remedy)
 }
