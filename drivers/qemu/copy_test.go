@@ -250,7 +250,15 @@ func (f *fixture) abandonCopy(t *drivers.Task, path string) (left func() bool) {
 			f.Fatal(err)
 		}
 	}
-	run("blockdev-add", map[string]any{"node-name": "berth-copy.0", "driver": "qcow2", "file": map[string]any{"driver": "file", "filename": path}})
+	target, err := os.OpenFile(path, os.O_RDWR, 0) // QEMU has left root, and cannot open it
+	if err != nil {
+		f.Fatal(err)
+	}
+	defer target.Close()
+	if err := mon.RunWithFile(f.ctx(), "add-fd", map[string]any{"fdset-id": 100}, target, nil); err != nil {
+		f.Fatal(err)
+	}
+	run("blockdev-add", map[string]any{"node-name": "berth-copy.0", "driver": "qcow2", "file": map[string]any{"driver": "file", "filename": "/dev/fdset/100"}})
 	run("block-dirty-bitmap-add", map[string]any{"node": "disk-data", "name": "berth-2", "persistent": true})
 	run("blockdev-backup", map[string]any{
 		"job-id": "berth-copy.2.0", "device": "disk-data", "target": "berth-copy.0", "sync": "full", "auto-dismiss": false, "speed": 1 << 16,
