@@ -9,6 +9,7 @@ LIMIT=${LIMIT:-900} INTERVAL=2
 
 intact() { admin h1 rbd export --no-progress witness - | cmp - "$LAB/witness" || fail 'the data has changed'; }
 daemons() { for host in "$@"; do cloudlab on "$host" pgrep -x 'ceph-(mon|mgr|osd|mds)' || true; done; }
+reserved_memory() { berth node status -t '{{range .hardware.cells}}{{.reserved_memory_mib}}{{end}}' "$1"; }
 checksum() { head -c 16M "$LAB/$1/disks/$2" | sha256sum; }
 
 write_witness() {
@@ -73,6 +74,8 @@ files() {
 
 grow() {
 	say 'Two more hosts join'
+	local for_host
+	for_host=$(reserved_memory h2)
 	add_disk h2 a
 	add_disk h3 a
 	show berth storage enable -yes
@@ -80,7 +83,7 @@ grow() {
 	until_true disks_up 3
 	output_of prints 'standby: h2, h3' berth storage status
 	intact
-	until_true prints '^4288$' berth node status -t '{{range .hardware.cells}}{{.reserved_memory_mib}}{{end}}' h2
+	until_true prints "^$((for_host + 4288))$" reserved_memory h2
 
 	say 'The agent refuses a declared disk that has data'
 	berth get ceph default -o hcl >"$LAB/ceph.hcl"
