@@ -15,7 +15,8 @@ test("a notification can be tested", async ({ page }) => {
     type        = "webhook"
     credentials = "team-hook"
     delay       = "1h"
-  }`;
+  }
+  egress_policy "default" { allow_addresses = ["127.0.0.1:${hook.address().port}"] }`;
   writeFileSync(`${process.env.WORK}/team.hcl`, spec);
   berth("apply", "-detach", "-f", "team.hcl");
 
