@@ -50,6 +50,7 @@ async function createAndEdit(page, kind) {
   await expectStored(spec);
   await inspect(page, `kind-${kind.name}`);
   if (kind.name === "load_balancer") await shotTabs(page, "resource", "Details", "History", "Edit");
+  if (!edit) return;
 
   const [before, stored] = [exported(), (await (await page.request.get(url)).json()).spec];
   await tab(page, "Edit");

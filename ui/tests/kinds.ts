@@ -60,7 +60,7 @@ export const cases: Record<string, Case> = {
     spec: { job: undefined, nodes: ["n1"], pool: undefined, paused: true },
     edit: { drain_timeout: "600s" },
   },
-  cluster_check: { edit: {} }, // it cannot change
+  cluster_check: { edit: null }, // it cannot change
   idle_gpu_policy: { edit: { stop_services: true } },
   rebalance_policy: { edit: { dry_run: true } },
   remediation: { spec: { paused: true }, edit: { max_nodes: 2 } },
