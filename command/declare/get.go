@@ -48,7 +48,7 @@ func GetCommand(a *cli.App) *cobra.Command {
 			}
 			if format == "" || format == "text" {
 				a.AllNamespaces = all
-				return listing{a, namespace, objects}.print(ctx, cluster, args)
+				return listing{a, namespace, objects}.show(ctx, cluster, args)
 			}
 			var export *apply.Export
 			if args[0] == "all" && format != "json" { // programs read JSON as a list of everything

@@ -106,8 +106,8 @@ func fromSummaries[M summary](printTable func(*cli.App, []M), list func(context.
 	}
 }
 
-// print prints the objects as text. args are those of `berth get`.
-func (l listing) print(ctx context.Context, cluster *apply.Cluster, args []string) error {
+// show prints the objects as text. args are those of `berth get`.
+func (l listing) show(ctx context.Context, cluster *apply.Cluster, args []string) error {
 	if len(l.objects) == 0 {
 		l.Note("No objects found.")
 		return nil
