@@ -9,7 +9,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/traffic/peering"
-	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // newPeering returns the manager of peerings. Its port is on the address of the gRPC API.
@@ -39,7 +38,7 @@ func (s *Server) serverHosts() (hosts []string) {
 func peerBundles(view *state.View) map[string]string {
 	bundles, claims := map[string]string{}, map[string]int{}
 	for r := range view.Resources(traffickind.Peering.Name, "") {
-		if info := traffickind.PeeringStatus(r).GetInfo(); info != nil && r.GetDeleteTime() == nil && !peerroutes.IsUnconfirmed(r) {
+		if info := traffickind.PeeringStatus(r).GetInfo(); info != nil && r.GetDeleteTime() == nil && !traffickind.IsUnconfirmedPeering(r) {
 			bundles[info.GetTrustDomain()] = info.GetBundle()
 			if claims[info.GetTrustDomain()]++; claims[info.GetTrustDomain()] > 1 {
 				delete(bundles, info.GetTrustDomain())

@@ -121,3 +121,14 @@ func ExportStatus(r *berthv1.Resource) *berthv1.ExportedServiceStatus {
 func ImportOf(r *berthv1.Resource) *berthv1.ImportedService {
 	return (&resource.Kind[*berthv1.ImportedService]{Example: &berthv1.ImportedService{}}).Spec(r)
 }
+
+// The values of PeeringStatus.state that a snapshot restore sets.
+const (
+	PeeringEnded       = "ended"
+	PeeringUnconfirmed = "unconfirmed"
+)
+
+// IsUnconfirmedPeering reports whether a restore has disabled a peering.
+func IsUnconfirmedPeering(r *berthv1.Resource) bool {
+	return r.GetStatus().GetDetails().GetFields()["state"].GetStringValue() == PeeringUnconfirmed
+}

@@ -25,7 +25,7 @@ func (a *applier) confirmCredentials(cmd *berthv1.UnconfirmedCredentials) {
 // confirmPeering lets a peering connect again. r may be nil.
 func (a *applier) confirmPeering(r *berthv1.Resource) {
 	s := traffickind.PeeringStatus(r)
-	if s.GetState() != "unconfirmed" {
+	if s.GetState() != traffickind.PeeringUnconfirmed {
 		return
 	}
 	s.State = "disconnected"

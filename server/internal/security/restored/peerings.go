@@ -7,7 +7,6 @@ import (
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // activePeerings returns the peerings that have a peer's key or a token.
@@ -27,9 +26,9 @@ func narrowPeerings(tx *state.Tx, old, live *state.View) {
 		was, is := traffickind.PeeringStatus(r), traffickind.PeeringStatus(current)
 		switch {
 		case current.GetDeleteTime() != nil, !bytes.Equal(was.GetPeerKey(), is.GetPeerKey()), !bytes.Equal(was.GetTokenHash(), is.GetTokenHash()):
-			putPeering(tx, r, &berthv1.PeeringStatus{State: peerroutes.StateEnded},
+			putPeering(tx, r, &berthv1.PeeringStatus{State: traffickind.PeeringEnded},
 				"the restored snapshot's key or token was no longer valid; create a token with berth peer token "+r.GetName())
-		case is.GetState() == peerroutes.StateUnconfirmed:
+		case is.GetState() == traffickind.PeeringUnconfirmed:
 			disablePeering(tx, r)
 		}
 	}
@@ -37,7 +36,7 @@ func narrowPeerings(tx *state.Tx, old, live *state.View) {
 
 func disablePeering(tx *state.Tx, r *berthv1.Resource) {
 	s := traffickind.PeeringStatus(r)
-	s.State = peerroutes.StateUnconfirmed
+	s.State = traffickind.PeeringUnconfirmed
 	putPeering(tx, r, s, "it may have ended after the restored snapshot; enable it with berth operator snapshot confirm peering/"+r.GetName())
 }
 

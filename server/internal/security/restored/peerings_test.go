@@ -26,7 +26,7 @@ func TestPeeringsAreNotRevived(t *testing.T) {
 	}
 	for r := range restore(t, storeOf(before), storeOf(before, after)).Resources(traffickind.Peering.Name, "") {
 		s := traffickind.PeeringStatus(r)
-		if ended := s.GetState() == peerroutes.StateEnded && len(s.GetPeerKey()) == 0; ended == (r.GetName() == "kept") {
+		if ended := s.GetState() == traffickind.PeeringEnded && len(s.GetPeerKey()) == 0; ended == (r.GetName() == "kept") {
 			t.Errorf("peering %s has the status %v", r.GetName(), s)
 		}
 	}

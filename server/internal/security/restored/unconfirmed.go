@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/internal/traffic/traffickind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // The values of UnconfirmedCredential.kind.
@@ -31,7 +31,7 @@ func Unconfirmed(view *state.View, now time.Time) (all []*berthv1.UnconfirmedCre
 		}
 	}
 	for _, r := range activePeerings(view) {
-		if peerroutes.IsUnconfirmed(r) {
+		if traffickind.IsUnconfirmedPeering(r) {
 			all = append(all, &berthv1.UnconfirmedCredential{Kind: kindPeering, Id: r.GetName(), Name: r.GetName(), CreateTime: r.GetCreateTime()})
 		}
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/keyring"
-	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // Trust is the cluster's SPIFFE authority. *spiffe.Authority implements it.
@@ -131,7 +130,7 @@ func (m *Manager) Run(ctx context.Context) {
 // confirmations returns a source of the peerings that are confirmed after a restore, which changes only their status.
 func (m *Manager) confirmations() controller.Source[controller.Key] {
 	return controllers.FeedOf(m.cfg.Store, traffickind.Peering.Name, []state.Table{state.TableResources}, func(c *state.Change, add func(controller.Key)) {
-		if before, _ := c.Before().(*berthv1.Resource); before.GetKind() == traffickind.Peering.Name && peerroutes.IsUnconfirmed(before) {
+		if before, _ := c.Before().(*berthv1.Resource); before.GetKind() == traffickind.Peering.Name && traffickind.IsUnconfirmedPeering(before) {
 			add(controller.Key{Name: before.GetName()})
 		}
 	})

@@ -17,7 +17,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/resourcerules"
-	"github.com/berthd/berth/server/internal/traffic/peerroutes"
 )
 
 // The values of PeeringStatus.state, and stateSlow, which is never stored.
@@ -29,8 +28,8 @@ const (
 	stateConnected    = "connected"
 	stateDisconnected = "disconnected"
 	stateIncompatible = "incompatible"
-	stateEnded        = peerroutes.StateEnded
-	stateUnconfirmed  = peerroutes.StateUnconfirmed
+	stateEnded        = traffickind.PeeringEnded
+	stateUnconfirmed  = traffickind.PeeringUnconfirmed
 	stateSlow         = "slow"
 )
 

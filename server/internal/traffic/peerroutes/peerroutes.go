@@ -26,18 +26,7 @@ type Peer struct {
 
 // PeerOf returns the peering in r, which may be nil. ok is false if there is none, or it is being deleted.
 func PeerOf(r *berthv1.Resource) (p Peer, ok bool) {
-	return Peer{r.GetName(), traffickind.Peering.Spec(r)}, r != nil && r.GetDeleteTime() == nil && !IsUnconfirmed(r)
-}
-
-// The values of PeeringStatus.state that a snapshot restore sets.
-const (
-	StateEnded       = "ended"
-	StateUnconfirmed = "unconfirmed"
-)
-
-// IsUnconfirmed reports whether a restore has disabled a peering.
-func IsUnconfirmed(r *berthv1.Resource) bool {
-	return r.GetStatus().GetDetails().GetFields()["state"].GetStringValue() == StateUnconfirmed
+	return Peer{r.GetName(), traffickind.Peering.Spec(r)}, r != nil && r.GetDeleteTime() == nil && !traffickind.IsUnconfirmedPeering(r)
 }
 
 // Shares reports whether a namespace exchanges services with the peer.
