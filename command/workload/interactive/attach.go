@@ -199,7 +199,12 @@ func (t *streams) relay(channel ssh.Channel, requests <-chan *ssh.Request, sizes
 	input.Go(func() { t.copyInput(channel, sizes, closed) })
 	started := sync.OnceFunc(func() {
 		output.Go(func() { stdoutErr = copyOutput(t.Out, channel, &t.position.Stdout) })
-		output.Go(func() { stderrErr = copyOutput(t.Err, channel.Stderr(), &t.position.Stderr) })
+		output.Go(func() {
+			lines := &lineJoiner{out: t.Err}
+			if stderrErr = copyOutput(lines, channel.Stderr(), &t.position.Stderr); stderrErr == nil {
+				stderrErr = lines.Flush()
+			}
+		})
 	})
 	err := errLost
 	for r := range requests {
