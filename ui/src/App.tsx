@@ -1,4 +1,4 @@
-import { useContext, useEffect, useRef } from "react";
+import { useContext, useEffect, useRef, useState } from "react";
 import { Redirect, Route, Switch, useLocation } from "wouter";
 import { kindOf, polled, token, useQuery } from "./api/client";
 import { useLiveUpdates } from "./api/events";
@@ -69,8 +69,12 @@ export function App({ loginError }: { loginError: unknown }) {
       refetchInterval: ({ state }) => (state.data || kindOf(state.error) === "unauthenticated" ? 30_000 : 2000),
     },
   );
+  // A query without data loses its error while it is fetched again, which must not discard a login in progress.
+  const [failure, setFailure] = useState<unknown>(null);
+  const error = caller.isPending ? failure : caller.error;
+  if (error !== failure) setFailure(error);
   if (location.pathname === "/ui/invitation") return <Invitation />;
-  if (kindOf(caller.error) === "unauthenticated") return <Login reason={loginError ?? (token.get() && caller.error)} />;
+  if (kindOf(error) === "unauthenticated") return <Login reason={loginError ?? (token.get() && caller.error)} />;
   if (!caller.data) return <Load query={caller}>{() => null}</Load>;
   return (
     <CallerContext value={caller.data}>

@@ -67,6 +67,12 @@ test("an invited user adds an authenticator app, signs in, and is disabled", asy
   await expect(page.getByText("Signed in as alice")).toBeVisible();
 
   await signInAgain(page, "alice");
+  // Returning from the authenticator app asks for the caller again, which must keep the login's step.
+  await expect(page.getByLabel("Code", { exact: true })).toBeVisible();
+  await Promise.all([
+    page.waitForResponse(/\/v1\/auth\/caller/),
+    page.evaluate(() => window.dispatchEvent(new Event("visibilitychange"))),
+  ]);
   await enterCode(page, "12345");
   await expect(page.getByRole("alert")).toContainText("the code is wrong");
   await enterCode(page, totp(key, 1));
