@@ -757,7 +757,9 @@ type RegisterJobRequest struct {
 	// be new or stopped.
 	RestoreDiskId string `protobuf:"bytes,4,opt,name=restore_disk_id,json=restoreDiskId,proto3" json:"restore_disk_id,omitempty"`
 	// Create a version even from an unchanged spec if the rollout of the stored version has failed.
-	Retry         bool `protobuf:"varint,200,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry bool `protobuf:"varint,200,opt,name=retry,proto3" json:"retry,omitempty"`
+	// Allow the version to put new disks in the place of existing ones; see PlanJobResponse.replaced_disks.
+	ReplaceDisks  bool `protobuf:"varint,5,opt,name=replace_disks,json=replaceDisks,proto3" json:"replace_disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -823,6 +825,13 @@ func (x *RegisterJobRequest) GetRestoreDiskId() string {
 func (x *RegisterJobRequest) GetRetry() bool {
 	if x != nil {
 		return x.Retry
+	}
+	return false
+}
+
+func (x *RegisterJobRequest) GetReplaceDisks() bool {
+	if x != nil {
+		return x.ReplaceDisks
 	}
 	return false
 }
@@ -973,6 +982,8 @@ type PlanJobResponse struct {
 	Rollout []string `protobuf:"bytes,6,rep,name=rollout,proto3" json:"rollout,omitempty"`
 	// Next run times of a scheduled job.
 	NextScheduled []*timestamppb.Timestamp `protobuf:"bytes,7,rep,name=next_scheduled,json=nextScheduled,proto3" json:"next_scheduled,omitempty"`
+	// The existing disks that new ones would replace. Such a version is refused without replace_disks.
+	ReplacedDisks []string `protobuf:"bytes,20,rep,name=replaced_disks,json=replacedDisks,proto3" json:"replaced_disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1052,6 +1063,13 @@ func (x *PlanJobResponse) GetRollout() []string {
 func (x *PlanJobResponse) GetNextScheduled() []*timestamppb.Timestamp {
 	if x != nil {
 		return x.NextScheduled
+	}
+	return nil
+}
+
+func (x *PlanJobResponse) GetReplacedDisks() []string {
+	if x != nil {
+		return x.ReplacedDisks
 	}
 	return nil
 }
@@ -1541,6 +1559,8 @@ type RevertJobRequest struct {
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Check         bool   `protobuf:"varint,3,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64 `protobuf:"varint,4,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
+	// As in RegisterJobRequest.
+	ReplaceDisks bool `protobuf:"varint,20,opt,name=replace_disks,json=replaceDisks,proto3" json:"replace_disks,omitempty"`
 	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1603,6 +1623,13 @@ func (x *RevertJobRequest) GetCheckRevision() uint64 {
 		return x.CheckRevision
 	}
 	return 0
+}
+
+func (x *RevertJobRequest) GetReplaceDisks() bool {
+	if x != nil {
+		return x.ReplaceDisks
+	}
+	return false
 }
 
 func (x *RevertJobRequest) GetNamespace() string {
@@ -6415,13 +6442,14 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xb7\x01\n" +
+	"consistent\"\xdc\x01\n" +
 	"\x12RegisterJobRequest\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12&\n" +
 	"\x0frestore_disk_id\x18\x04 \x01(\tR\rrestoreDiskId\x12\x1b\n" +
-	"\x05retry\x18\xc8\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x05retry\"\xb3\x01\n" +
+	"\x05retry\x18\xc8\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x05retry\x12#\n" +
+	"\rreplace_disks\x18\x05 \x01(\bR\freplaceDisks\"\xb3\x01\n" +
 	"\x13RegisterJobResponse\x12#\n" +
 	"\revaluation_id\x18\x01 \x01(\tR\fevaluationId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12#\n" +
@@ -6430,7 +6458,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"E\n" +
 	"\x0ePlanJobRequest\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x12\n" +
-	"\x04diff\x18\x02 \x01(\bR\x04diff\"\xa2\x02\n" +
+	"\x04diff\x18\x02 \x01(\bR\x04diff\"\xc9\x02\n" +
 	"\x0fPlanJobResponse\x12#\n" +
 	"\rspec_revision\x18\x01 \x01(\x04R\fspecRevision\x12.\n" +
 	"\x06groups\x18\x02 \x03(\v2\x16.berth.v1.GroupOutcomeR\x06groups\x12'\n" +
@@ -6438,7 +6466,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\bwarnings\x18\x04 \x03(\tR\bwarnings\x12\x18\n" +
 	"\achanges\x18\x05 \x01(\bR\achanges\x12\x18\n" +
 	"\arollout\x18\x06 \x03(\tR\arollout\x12A\n" +
-	"\x0enext_scheduled\x18\a \x03(\v2\x1a.google.protobuf.TimestampR\rnextScheduled\"\x9d\x01\n" +
+	"\x0enext_scheduled\x18\a \x03(\v2\x1a.google.protobuf.TimestampR\rnextScheduled\x12%\n" +
+	"\x0ereplaced_disks\x18\x14 \x03(\tR\rreplacedDisks\"\x9d\x01\n" +
 	"\tFieldDiff\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.berth.v1.FieldDiff.KindR\x04kind\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -6479,12 +6508,13 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05check\x18\x04 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x05 \x01(\x04R\rcheckRevision\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\x99\x01\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xbe\x01\n" +
 	"\x10RevertJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05check\x18\x03 \x01(\bR\x05check\x12%\n" +
-	"\x0echeck_revision\x18\x04 \x01(\x04R\rcheckRevision\x12\x1c\n" +
+	"\x0echeck_revision\x18\x04 \x01(\x04R\rcheckRevision\x12#\n" +
+	"\rreplace_disks\x18\x14 \x01(\bR\freplaceDisks\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\xe9\x01\n" +
 	"\x12DispatchJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x18\n" +

@@ -256,6 +256,8 @@ type Job struct {
 	// The submitter of this version lacked the capability cluster-write, so the egress policy applies
 	// to the job's downloads and health checks.
 	ByTenant bool `protobuf:"varint,590,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
+	// The sizes of the VM disks that are not volumes, by "GROUP/TASK/DISK", in MiB. They count against the storage quota.
+	VmDiskMib map[string]uint64 `protobuf:"bytes,600,rep,name=vm_disk_mib,json=vmDiskMib,proto3" json:"vm_disk_mib,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Set while a policy warns that the job's GPUs are idle, and after it has stopped the job.
 	IdleGpus      *IdleGPUs `protobuf:"bytes,332,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -689,6 +691,13 @@ func (x *Job) GetByTenant() bool {
 		return x.ByTenant
 	}
 	return false
+}
+
+func (x *Job) GetVmDiskMib() map[string]uint64 {
+	if x != nil {
+		return x.VmDiskMib
+	}
+	return nil
 }
 
 func (x *Job) GetIdleGpus() *IdleGPUs {
@@ -3794,7 +3803,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x17\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\x18\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3884,12 +3893,17 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\n" +
 	"modifiedBy\x12(\n" +
 	"\tby_tenant\x18\xce\x04 \x01(\bB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\bbyTenant\x12<\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\bbyTenant\x12I\n" +
+	"\vvm_disk_mib\x18\xd8\x04 \x03(\v2\x1c.berth.v1.Job.VmDiskMibEntryB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\tvmDiskMib\x12<\n" +
 	"\tidle_gpus\x18\xcc\x02 \x01(\v2\x12.berth.v1.IdleGPUsB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\bidleGpus\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"8\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
+	"\x0eVmDiskMibEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"8\n" +
 	"\x04Type\x12\v\n" +
 	"\aservice\x10\x00\x12\t\n" +
 	"\x05batch\x10\x01\x12\n" +
@@ -4280,7 +4294,7 @@ func file_berth_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_berth_v1_job_proto_goTypes = []any{
 	(Job_Type)(0),                 // 0: berth.v1.Job.Type
 	(Job_Status)(0),               // 1: berth.v1.Job.Status
@@ -4317,145 +4331,147 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*Port)(nil),                  // 32: berth.v1.Port
 	(*LogPolicy)(nil),             // 33: berth.v1.LogPolicy
 	nil,                           // 34: berth.v1.Job.MetaEntry
-	nil,                           // 35: berth.v1.JobSource.VariablesEntry
-	nil,                           // 36: berth.v1.Group.MetaEntry
-	nil,                           // 37: berth.v1.Task.EnvEntry
-	nil,                           // 38: berth.v1.Task.MetaEntry
-	nil,                           // 39: berth.v1.Artifact.HeadersEntry
-	nil,                           // 40: berth.v1.Artifact.OptionsEntry
-	nil,                           // 41: berth.v1.Network.ExtraHostsEntry
-	(*Constraint)(nil),            // 42: berth.v1.Constraint
-	(*Affinity)(nil),              // 43: berth.v1.Affinity
-	(*Spread)(nil),                // 44: berth.v1.Spread
-	(*Toleration)(nil),            // 45: berth.v1.Toleration
-	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
-	(*InteractiveSession)(nil),    // 47: berth.v1.InteractiveSession
-	(*timestamppb.Timestamp)(nil), // 48: google.protobuf.Timestamp
-	(*UnixUser)(nil),              // 49: berth.v1.UnixUser
-	(*SlurmJob)(nil),              // 50: berth.v1.SlurmJob
-	(*Author)(nil),                // 51: berth.v1.Author
-	(*IdleGPUs)(nil),              // 52: berth.v1.IdleGPUs
-	(*CanaryTraffic)(nil),         // 53: berth.v1.CanaryTraffic
-	(*ScalingTarget)(nil),         // 54: berth.v1.ScalingTarget
-	(*ScalingSchedule)(nil),       // 55: berth.v1.ScalingSchedule
-	(*ScalingInput)(nil),          // 56: berth.v1.ScalingInput
-	(*TopologyPolicy)(nil),        // 57: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 58: berth.v1.Service
-	(*BackupPolicy)(nil),          // 59: berth.v1.BackupPolicy
-	(*Mesh)(nil),                  // 60: berth.v1.Mesh
-	(*PowerPolicy)(nil),           // 61: berth.v1.PowerPolicy
-	(*VolumeSpec)(nil),            // 62: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 63: google.protobuf.Struct
-	(*Resources)(nil),             // 64: berth.v1.Resources
+	nil,                           // 35: berth.v1.Job.VmDiskMibEntry
+	nil,                           // 36: berth.v1.JobSource.VariablesEntry
+	nil,                           // 37: berth.v1.Group.MetaEntry
+	nil,                           // 38: berth.v1.Task.EnvEntry
+	nil,                           // 39: berth.v1.Task.MetaEntry
+	nil,                           // 40: berth.v1.Artifact.HeadersEntry
+	nil,                           // 41: berth.v1.Artifact.OptionsEntry
+	nil,                           // 42: berth.v1.Network.ExtraHostsEntry
+	(*Constraint)(nil),            // 43: berth.v1.Constraint
+	(*Affinity)(nil),              // 44: berth.v1.Affinity
+	(*Spread)(nil),                // 45: berth.v1.Spread
+	(*Toleration)(nil),            // 46: berth.v1.Toleration
+	(*durationpb.Duration)(nil),   // 47: google.protobuf.Duration
+	(*InteractiveSession)(nil),    // 48: berth.v1.InteractiveSession
+	(*timestamppb.Timestamp)(nil), // 49: google.protobuf.Timestamp
+	(*UnixUser)(nil),              // 50: berth.v1.UnixUser
+	(*SlurmJob)(nil),              // 51: berth.v1.SlurmJob
+	(*Author)(nil),                // 52: berth.v1.Author
+	(*IdleGPUs)(nil),              // 53: berth.v1.IdleGPUs
+	(*CanaryTraffic)(nil),         // 54: berth.v1.CanaryTraffic
+	(*ScalingTarget)(nil),         // 55: berth.v1.ScalingTarget
+	(*ScalingSchedule)(nil),       // 56: berth.v1.ScalingSchedule
+	(*ScalingInput)(nil),          // 57: berth.v1.ScalingInput
+	(*TopologyPolicy)(nil),        // 58: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 59: berth.v1.Service
+	(*BackupPolicy)(nil),          // 60: berth.v1.BackupPolicy
+	(*Mesh)(nil),                  // 61: berth.v1.Mesh
+	(*PowerPolicy)(nil),           // 62: berth.v1.PowerPolicy
+	(*VolumeSpec)(nil),            // 63: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 64: google.protobuf.Struct
+	(*Resources)(nil),             // 65: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,   // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
-	42,  // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
-	43,  // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
-	44,  // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
+	43,  // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
+	44,  // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
+	45,  // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
 	15,  // 4: berth.v1.Job.groups:type_name -> berth.v1.Group
 	34,  // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
 	13,  // 6: berth.v1.Job.arch_weights:type_name -> berth.v1.ArchWeight
-	45,  // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
+	46,  // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
 	9,   // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	7,   // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	8,   // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
-	46,  // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
+	47,  // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
 	4,   // 12: berth.v1.Job.depends_on:type_name -> berth.v1.Dependency
-	47,  // 13: berth.v1.Job.session:type_name -> berth.v1.InteractiveSession
+	48,  // 13: berth.v1.Job.session:type_name -> berth.v1.InteractiveSession
 	1,   // 14: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	48,  // 15: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	49,  // 15: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
 	14,  // 16: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	48,  // 17: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	48,  // 18: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	49,  // 17: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	49,  // 18: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	6,   // 19: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
 	3,   // 20: berth.v1.Job.restore:type_name -> berth.v1.DiskRestore
-	49,  // 21: berth.v1.Job.unix_user:type_name -> berth.v1.UnixUser
-	50,  // 22: berth.v1.Job.slurm:type_name -> berth.v1.SlurmJob
-	51,  // 23: berth.v1.Job.created_by:type_name -> berth.v1.Author
-	51,  // 24: berth.v1.Job.modified_by:type_name -> berth.v1.Author
-	52,  // 25: berth.v1.Job.idle_gpus:type_name -> berth.v1.IdleGPUs
-	46,  // 26: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
-	48,  // 27: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	46,  // 28: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	46,  // 29: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	46,  // 30: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	46,  // 31: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	46,  // 32: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	53,  // 33: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
-	54,  // 34: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
-	55,  // 35: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
-	46,  // 36: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
-	46,  // 37: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
-	46,  // 38: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
-	46,  // 39: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
-	46,  // 40: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
-	48,  // 41: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	56,  // 42: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
-	46,  // 43: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	35,  // 44: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	57,  // 45: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	42,  // 46: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	43,  // 47: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	44,  // 48: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	26,  // 49: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	27,  // 50: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	28,  // 51: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	29,  // 52: berth.v1.Group.network:type_name -> berth.v1.Network
-	20,  // 53: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	36,  // 54: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	45,  // 55: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19,  // 56: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,   // 57: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	58,  // 58: berth.v1.Group.services:type_name -> berth.v1.Service
-	12,  // 59: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10,  // 60: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	46,  // 61: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17,  // 62: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16,  // 63: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,   // 64: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	59,  // 65: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	60,  // 66: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	61,  // 67: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
-	62,  // 68: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	63,  // 69: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	37,  // 70: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	64,  // 71: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	42,  // 72: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	46,  // 73: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26,  // 74: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33,  // 75: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	38,  // 76: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23,  // 77: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	46,  // 78: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24,  // 79: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25,  // 80: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18,  // 81: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22,  // 82: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21,  // 83: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	46,  // 84: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	46,  // 85: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	39,  // 86: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	40,  // 87: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	46,  // 88: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	46,  // 89: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	46,  // 90: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	46,  // 91: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	46,  // 92: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	46,  // 93: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	46,  // 94: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	46,  // 95: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	46,  // 96: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	46,  // 97: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32,  // 98: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31,  // 99: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	41,  // 100: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30,  // 101: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	102, // [102:102] is the sub-list for method output_type
-	102, // [102:102] is the sub-list for method input_type
-	102, // [102:102] is the sub-list for extension type_name
-	102, // [102:102] is the sub-list for extension extendee
-	0,   // [0:102] is the sub-list for field type_name
+	50,  // 21: berth.v1.Job.unix_user:type_name -> berth.v1.UnixUser
+	51,  // 22: berth.v1.Job.slurm:type_name -> berth.v1.SlurmJob
+	52,  // 23: berth.v1.Job.created_by:type_name -> berth.v1.Author
+	52,  // 24: berth.v1.Job.modified_by:type_name -> berth.v1.Author
+	35,  // 25: berth.v1.Job.vm_disk_mib:type_name -> berth.v1.Job.VmDiskMibEntry
+	53,  // 26: berth.v1.Job.idle_gpus:type_name -> berth.v1.IdleGPUs
+	47,  // 27: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
+	49,  // 28: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	47,  // 29: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	47,  // 30: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 31: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	47,  // 32: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	47,  // 33: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	54,  // 34: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
+	55,  // 35: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
+	56,  // 36: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
+	47,  // 37: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
+	47,  // 38: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
+	47,  // 39: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
+	47,  // 40: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
+	47,  // 41: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
+	49,  // 42: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	57,  // 43: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	47,  // 44: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	36,  // 45: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	58,  // 46: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	43,  // 47: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	44,  // 48: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	45,  // 49: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	26,  // 50: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	27,  // 51: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	28,  // 52: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	29,  // 53: berth.v1.Group.network:type_name -> berth.v1.Network
+	20,  // 54: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	37,  // 55: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	46,  // 56: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19,  // 57: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,   // 58: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	59,  // 59: berth.v1.Group.services:type_name -> berth.v1.Service
+	12,  // 60: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10,  // 61: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	47,  // 62: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17,  // 63: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16,  // 64: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,   // 65: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	60,  // 66: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	61,  // 67: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	62,  // 68: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
+	63,  // 69: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	64,  // 70: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	38,  // 71: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	65,  // 72: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	43,  // 73: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	47,  // 74: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26,  // 75: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33,  // 76: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	39,  // 77: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23,  // 78: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	47,  // 79: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24,  // 80: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25,  // 81: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18,  // 82: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22,  // 83: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21,  // 84: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	47,  // 85: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 86: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	40,  // 87: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	41,  // 88: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	47,  // 89: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	47,  // 90: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	47,  // 91: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 92: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 93: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 94: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 95: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 96: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 97: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	47,  // 98: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32,  // 99: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31,  // 100: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	42,  // 101: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30,  // 102: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	103, // [103:103] is the sub-list for method output_type
+	103, // [103:103] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4491,7 +4507,7 @@ func file_berth_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_job_proto_rawDesc), len(file_berth_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
