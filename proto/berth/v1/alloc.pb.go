@@ -361,7 +361,9 @@ type Alloc struct {
 	// The platform of each VM, by task. It is not stored: servers add it when they send the allocation to its agent.
 	VmPlatforms map[string]*VMPlatform `protobuf:"bytes,70,rep,name=vm_platforms,json=vmPlatforms,proto3" json:"vm_platforms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Namespace.imex_channel, for an allocation with devices. Like vm_platforms, it is only sent to the agent.
-	ImexChannel   *uint32 `protobuf:"varint,90,opt,name=imex_channel,json=imexChannel,proto3,oneof" json:"imex_channel,omitempty"`
+	ImexChannel *uint32 `protobuf:"varint,90,opt,name=imex_channel,json=imexChannel,proto3,oneof" json:"imex_channel,omitempty"`
+	// A restore of the allocation's volumes that is unfinished, or has not succeeded. Only GetAlloc and ListAllocs set it.
+	Restore       *RestoreStatus `protobuf:"bytes,210,opt,name=restore,proto3" json:"restore,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,6 +662,13 @@ func (x *Alloc) GetImexChannel() uint32 {
 		return *x.ImexChannel
 	}
 	return 0
+}
+
+func (x *Alloc) GetRestore() *RestoreStatus {
+	if x != nil {
+		return x.Restore
+	}
+	return nil
 }
 
 // TaskState is the state of a task, as reported by its agent.
@@ -1454,7 +1463,7 @@ var File_berth_v1_alloc_proto protoreflect.FileDescriptor
 
 const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8a\x0f\n" +
+	"\x14berth/v1/alloc.proto\x12\bberth.v1\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/resources.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbe\x0f\n" +
 	"\x05Alloc\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -1503,7 +1512,8 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\astandby\x18/ \x01(\bB\x04\xf0\xe0\x18\x03R\astandby\x12+\n" +
 	"\x05power\x18< \x01(\v2\x0f.berth.v1.PowerB\x04\xf0\xe0\x18\x04R\x05power\x12C\n" +
 	"\fvm_platforms\x18F \x03(\v2 .berth.v1.Alloc.VmPlatformsEntryR\vvmPlatforms\x12&\n" +
-	"\fimex_channel\x18Z \x01(\rH\x00R\vimexChannel\x88\x01\x01\x1aT\n" +
+	"\fimex_channel\x18Z \x01(\rH\x00R\vimexChannel\x88\x01\x01\x122\n" +
+	"\arestore\x18\xd2\x01 \x01(\v2\x17.berth.v1.RestoreStatusR\arestore\x1aT\n" +
 	"\x10VmPlatformsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\v2\x14.berth.v1.VMPlatformR\x05value:\x028\x01\"'\n" +
@@ -1645,12 +1655,13 @@ var file_berth_v1_alloc_proto_goTypes = []any{
 	(*Assignment)(nil),            // 15: berth.v1.Assignment
 	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
 	(*Power)(nil),                 // 17: berth.v1.Power
-	(*Problem)(nil),               // 18: berth.v1.Problem
-	(*TaskPower)(nil),             // 19: berth.v1.TaskPower
-	(*VMHardware)(nil),            // 20: berth.v1.VMHardware
-	(*durationpb.Duration)(nil),   // 21: google.protobuf.Duration
-	(*ServiceInstance)(nil),       // 22: berth.v1.ServiceInstance
-	(*VMPlatform)(nil),            // 23: berth.v1.VMPlatform
+	(*RestoreStatus)(nil),         // 18: berth.v1.RestoreStatus
+	(*Problem)(nil),               // 19: berth.v1.Problem
+	(*TaskPower)(nil),             // 20: berth.v1.TaskPower
+	(*VMHardware)(nil),            // 21: berth.v1.VMHardware
+	(*durationpb.Duration)(nil),   // 22: google.protobuf.Duration
+	(*ServiceInstance)(nil),       // 23: berth.v1.ServiceInstance
+	(*VMPlatform)(nil),            // 24: berth.v1.VMPlatform
 }
 var file_berth_v1_alloc_proto_depIdxs = []int32{
 	15, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
@@ -1667,36 +1678,37 @@ var file_berth_v1_alloc_proto_depIdxs = []int32{
 	16, // 11: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
 	17, // 12: berth.v1.Alloc.power:type_name -> berth.v1.Power
 	14, // 13: berth.v1.Alloc.vm_platforms:type_name -> berth.v1.Alloc.VmPlatformsEntry
-	4,  // 14: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
-	16, // 15: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
-	16, // 16: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
-	12, // 17: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
-	11, // 18: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
-	10, // 19: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
-	18, // 20: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
-	9,  // 21: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
-	8,  // 22: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
-	9,  // 23: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
-	7,  // 24: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
-	19, // 25: berth.v1.TaskState.power:type_name -> berth.v1.TaskPower
-	20, // 26: berth.v1.TaskState.hardware:type_name -> berth.v1.VMHardware
-	12, // 27: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
-	16, // 28: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
-	16, // 29: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
-	21, // 30: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
-	16, // 31: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
-	1,  // 32: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
-	16, // 33: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
-	6,  // 34: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
-	2,  // 35: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
-	16, // 36: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
-	22, // 37: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
-	23, // 38: berth.v1.Alloc.VmPlatformsEntry.value:type_name -> berth.v1.VMPlatform
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	18, // 14: berth.v1.Alloc.restore:type_name -> berth.v1.RestoreStatus
+	4,  // 15: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
+	16, // 16: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
+	16, // 17: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
+	12, // 18: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
+	11, // 19: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
+	10, // 20: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
+	19, // 21: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
+	9,  // 22: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
+	8,  // 23: berth.v1.TaskState.crashes:type_name -> berth.v1.TaskCrashes
+	9,  // 24: berth.v1.TaskState.live_update:type_name -> berth.v1.TaskUpdate
+	7,  // 25: berth.v1.TaskState.standby:type_name -> berth.v1.TaskStandby
+	20, // 26: berth.v1.TaskState.power:type_name -> berth.v1.TaskPower
+	21, // 27: berth.v1.TaskState.hardware:type_name -> berth.v1.VMHardware
+	12, // 28: berth.v1.TaskCrashes.last:type_name -> berth.v1.TaskEvent
+	16, // 29: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
+	16, // 30: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
+	22, // 31: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
+	16, // 32: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
+	1,  // 33: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
+	16, // 34: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
+	6,  // 35: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
+	2,  // 36: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
+	16, // 37: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
+	23, // 38: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
+	24, // 39: berth.v1.Alloc.VmPlatformsEntry.value:type_name -> berth.v1.VMPlatform
+	40, // [40:40] is the sub-list for method output_type
+	40, // [40:40] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_alloc_proto_init() }
@@ -1707,6 +1719,7 @@ func file_berth_v1_alloc_proto_init() {
 	file_berth_v1_power_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_restore_status_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_vm_hardware_proto_init()

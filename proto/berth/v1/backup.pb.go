@@ -612,8 +612,7 @@ type BackupAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
-	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
-	// the target of the group's backup block, or else the target "default", or else the first location.
+	// The backup_target, as "target:NAME". Empty: that of the VM's backup policy, or else "default".
 	Place string `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
 	// Take a full backup even if an incremental one is possible.
 	Full       bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
@@ -748,13 +747,15 @@ type Backup struct {
 	DamagedFile string `protobuf:"bytes,34,opt,name=damaged_file,json=damagedFile,proto3" json:"damaged_file,omitempty"`
 	// The resource that owned the job, if any. It is set wherever job is.
 	Resource *Resource `protobuf:"bytes,70,opt,name=resource,proto3" json:"resource,omitempty"`
-	// Disks that are volumes. From BackupAlloc: those that the backup lacks, because they are encrypted and it is not at a backup
-	// target, or because the agent is below feature level 4. For a selected or restored backup: those that a restore leaves unchanged.
+	// Disks that are volumes. From BackupAlloc: those that the backup lacks, because the driver cannot read them. For a selected
+	// or restored backup: those that a restore leaves unchanged.
 	OmittedDisks []string `protobuf:"bytes,71,rep,name=omitted_disks,json=omittedDisks,proto3" json:"omitted_disks,omitempty"`
 	// Older backups were not deleted, because the repository was in use. Set by BackupAlloc.
 	RetentionDeferred bool `protobuf:"varint,72,opt,name=retention_deferred,json=retentionDeferred,proto3" json:"retention_deferred,omitempty"`
 	// The ID that the VM derives from its volumes, if they were restored from a backup with vm_id.
-	ReportedVmId  string `protobuf:"bytes,73,opt,name=reported_vm_id,json=reportedVmId,proto3" json:"reported_vm_id,omitempty"`
+	ReportedVmId string `protobuf:"bytes,73,opt,name=reported_vm_id,json=reportedVmId,proto3" json:"reported_vm_id,omitempty"`
+	// Name of the backup_target. Empty for a backup in a node's agent.backups. Set by ListBackups.
+	Target        string `protobuf:"bytes,210,opt,name=target,proto3" json:"target,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -953,6 +954,13 @@ func (x *Backup) GetRetentionDeferred() bool {
 func (x *Backup) GetReportedVmId() string {
 	if x != nil {
 		return x.ReportedVmId
+	}
+	return ""
+}
+
+func (x *Backup) GetTarget() string {
+	if x != nil {
+		return x.Target
 	}
 	return ""
 }
@@ -1191,9 +1199,8 @@ type BackupRef struct {
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
 	// "namespace/job.group[0]/task". When listing, empty means all VMs.
 	Machine string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
-	// A backup location from the agent's configuration, or "target:NAME" for a backup_target. Empty:
-	// the target of the group's backup block, or else the target "default" if it has the backup, or else
-	// the first location.
+	// "target:NAME" for a backup_target, or a directory or URL in the node's agent.backups, to which earlier releases wrote.
+	// Empty: the target of the VM's backup policy or else "default", and then the first of agent.backups.
 	Place string `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`
 	// Empty: the latest. If several VMs have had the name, it is the latest of the allocation's VM, and
 	// an error without an allocation.
@@ -1344,7 +1351,10 @@ type RestoreAllocRequest struct {
 	// Empty: the VM's own latest backup, never that of an earlier VM with the same name.
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	// VM that the backup was taken from. Empty: this one.
-	Machine       string `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
+	Machine string `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Restore only these disks, which must be volumes. The VM keeps its other disks, its UEFI variables, its TPM state and its
+	// virtual hardware. Empty: the whole VM.
+	Disks         []string `protobuf:"bytes,6,rep,name=disks,proto3" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1414,6 +1424,77 @@ func (x *RestoreAllocRequest) GetMachine() string {
 	return ""
 }
 
+func (x *RestoreAllocRequest) GetDisks() []string {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+// CancelRestoreRequest names a volume that is being restored.
+type CancelRestoreRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Any of RestoreStatus.volumes.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Also cancel in the phase writing. The volumes are then incomplete, and the VM cannot start until another restore succeeds.
+	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelRestoreRequest) Reset() {
+	*x = CancelRestoreRequest{}
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelRestoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelRestoreRequest) ProtoMessage() {}
+
+func (x *CancelRestoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelRestoreRequest.ProtoReflect.Descriptor instead.
+func (*CancelRestoreRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *CancelRestoreRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CancelRestoreRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+func (x *CancelRestoreRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // BackupOrder instructs an agent to take a backup.
 type BackupOrder struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1431,7 +1512,7 @@ type BackupOrder struct {
 
 func (x *BackupOrder) Reset() {
 	*x = BackupOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	mi := &file_berth_v1_backup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1524,7 @@ func (x *BackupOrder) String() string {
 func (*BackupOrder) ProtoMessage() {}
 
 func (x *BackupOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[13]
+	mi := &file_berth_v1_backup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1537,7 @@ func (x *BackupOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrder.ProtoReflect.Descriptor instead.
 func (*BackupOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *BackupOrder) GetRequest() *BackupAllocRequest {
@@ -1522,7 +1603,7 @@ type RestoreBackupVolumesRequest struct {
 
 func (x *RestoreBackupVolumesRequest) Reset() {
 	*x = RestoreBackupVolumesRequest{}
-	mi := &file_berth_v1_backup_proto_msgTypes[14]
+	mi := &file_berth_v1_backup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1615,7 @@ func (x *RestoreBackupVolumesRequest) String() string {
 func (*RestoreBackupVolumesRequest) ProtoMessage() {}
 
 func (x *RestoreBackupVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[14]
+	mi := &file_berth_v1_backup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1628,7 @@ func (x *RestoreBackupVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBackupVolumesRequest.ProtoReflect.Descriptor instead.
 func (*RestoreBackupVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RestoreBackupVolumesRequest) GetBackup() *BackupRef {
@@ -1605,7 +1686,7 @@ type VMBackupStatus struct {
 
 func (x *VMBackupStatus) Reset() {
 	*x = VMBackupStatus{}
-	mi := &file_berth_v1_backup_proto_msgTypes[15]
+	mi := &file_berth_v1_backup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1698,7 @@ func (x *VMBackupStatus) String() string {
 func (*VMBackupStatus) ProtoMessage() {}
 
 func (x *VMBackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[15]
+	mi := &file_berth_v1_backup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1711,7 @@ func (x *VMBackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VMBackupStatus.ProtoReflect.Descriptor instead.
 func (*VMBackupStatus) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VMBackupStatus) GetTime() *timestamppb.Timestamp {
@@ -1661,7 +1742,7 @@ type CaptureOrder struct {
 
 func (x *CaptureOrder) Reset() {
 	*x = CaptureOrder{}
-	mi := &file_berth_v1_backup_proto_msgTypes[16]
+	mi := &file_berth_v1_backup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1673,7 +1754,7 @@ func (x *CaptureOrder) String() string {
 func (*CaptureOrder) ProtoMessage() {}
 
 func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_proto_msgTypes[16]
+	mi := &file_berth_v1_backup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1686,7 +1767,7 @@ func (x *CaptureOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaptureOrder.ProtoReflect.Descriptor instead.
 func (*CaptureOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_backup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CaptureOrder) GetFrom() isCaptureOrder_From {
@@ -1734,7 +1815,7 @@ var File_berth_v1_backup_proto protoreflect.FileDescriptor
 
 const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x01\n" +
+	"\x15berth/v1/backup.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x1cberth/v1/backup_target.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xea\x01\n" +
 	"\x12ExportAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x12\n" +
@@ -1785,7 +1866,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12%\n" +
-	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xf5\x05\n" +
+	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\x8e\x06\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1813,7 +1894,8 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceR\bresource\x12#\n" +
 	"\romitted_disks\x18G \x03(\tR\fomittedDisks\x12-\n" +
 	"\x12retention_deferred\x18H \x01(\bR\x11retentionDeferred\x12$\n" +
-	"\x0ereported_vm_id\x18I \x01(\tR\freportedVmId\"\xcb\x02\n" +
+	"\x0ereported_vm_id\x18I \x01(\tR\freportedVmId\x12\x17\n" +
+	"\x06target\x18\xd2\x01 \x01(\tR\x06target\"\xcb\x02\n" +
 	"\rVMBackupScope\x12G\n" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\v2'.berth.v1.VMBackupScope.NamespacesEntryR\n" +
@@ -1852,13 +1934,18 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"definition\x18F \x01(\bR\n" +
 	"definition\"A\n" +
 	"\x13ListBackupsResponse\x12*\n" +
-	"\abackups\x18\x01 \x03(\v2\x10.berth.v1.BackupR\abackups\"\x84\x01\n" +
+	"\abackups\x18\x01 \x03(\v2\x10.berth.v1.BackupR\abackups\"\x9a\x01\n" +
 	"\x13RestoreAllocRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04task\x18\x02 \x01(\tR\x04task\x12\x14\n" +
 	"\x05place\x18\x03 \x01(\tR\x05place\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x18\n" +
-	"\amachine\x18\x05 \x01(\tR\amachine\"\x90\x02\n" +
+	"\amachine\x18\x05 \x01(\tR\amachine\x12\x14\n" +
+	"\x05disks\x18\x06 \x03(\tR\x05disks\"^\n" +
+	"\x14CancelRestoreRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\x90\x02\n" +
 	"\vBackupOrder\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.berth.v1.BackupAllocRequestR\arequest\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x1f\n" +
@@ -1882,17 +1969,19 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\fCaptureOrder\x124\n" +
 	"\x05alloc\x18\x01 \x01(\v2\x1c.berth.v1.ExportAllocRequestH\x00R\x05alloc\x12-\n" +
 	"\x06backup\x18\x02 \x01(\v2\x13.berth.v1.BackupRefH\x00R\x06backupB\x06\n" +
-	"\x04from2\xb9\t\n" +
+	"\x04from2\xad\v\n" +
 	"\rBackupService\x12h\n" +
 	"\vExportAlloc\x12\x1c.berth.v1.ExportAllocRequest\x1a\x13.berth.v1.CopyFrame\"$\x82\xd3\xe4\x93\x02\x1e\x12\x1c/v1/allocs/{alloc_id}/export0\x01\x12l\n" +
 	"\rCaptureImages\x12\x1e.berth.v1.CaptureImagesRequest\x1a\x13.berth.v1.CopyFrame\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/images/{name}/capture0\x01\x12l\n" +
 	"\vBackupAlloc\x12\x1c.berth.v1.BackupAllocRequest\x1a\x13.berth.v1.CopyFrame\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/backups0\x01\x12V\n" +
 	"\vListBackups\x12\x13.berth.v1.BackupRef\x1a\x1d.berth.v1.ListBackupsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/backups\x12x\n" +
 	"\x11ListStoredBackups\x12\".berth.v1.ListStoredBackupsRequest\x1a#.berth.v1.ListStoredBackupsResponse\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/stored-backups\x12w\n" +
-	"\fAdoptBackups\x12\x1d.berth.v1.AdoptBackupsRequest\x1a#.berth.v1.ListStoredBackupsResponse\"#\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/stored-backups/adopt\x12}\n" +
+	"\fAdoptBackups\x12\x1d.berth.v1.AdoptBackupsRequest\x1a#.berth.v1.ListStoredBackupsResponse\"#\x82\xd3\xe4\x93\x02\x1d:\x01*\"\x18/v1/stored-backups/adopt\x12z\n" +
+	"\rDeleteBackups\x12\x1e.berth.v1.DeleteBackupsRequest\x1a#.berth.v1.ListStoredBackupsResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/stored-backups/delete\x12}\n" +
 	"\x12VerifyBackupTarget\x12#.berth.v1.VerifyBackupTargetRequest\x1a\x1c.berth.v1.BackupTargetStatus\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/stored-backups/verify\x12Y\n" +
 	"\fVerifyBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/backups/verify0\x01\x12n\n" +
-	"\fRestoreAlloc\x12\x1d.berth.v1.RestoreAllocRequest\x1a\x13.berth.v1.CopyFrame\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/restore0\x01\x12W\n" +
+	"\fRestoreAlloc\x12\x1d.berth.v1.RestoreAllocRequest\x1a\x13.berth.v1.CopyFrame\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/allocs/{alloc_id}/restore0\x01\x12v\n" +
+	"\rCancelRestore\x12\x1e.berth.v1.CancelRestoreRequest\x1a\x17.berth.v1.RestoreStatus\",\x82\xd3\xe4\x93\x02&:\x01*\"!/v1/volumes/{name}/cancel-restore\x12W\n" +
 	"\vStageBackup\x12\x13.berth.v1.BackupRef\x1a\x13.berth.v1.CopyFrame\"\x1c\x82\xd3\xe4\x93\x02\x16:\x01*\"\x11/v1/backups/stage0\x01\x12t\n" +
 	"\x14RestoreBackupVolumes\x12%.berth.v1.RestoreBackupVolumesRequest\x1a\x13.berth.v1.CopyFrame\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/backups/volumes0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
@@ -1908,7 +1997,7 @@ func file_berth_v1_backup_proto_rawDescGZIP() []byte {
 	return file_berth_v1_backup_proto_rawDescData
 }
 
-var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_berth_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_berth_v1_backup_proto_goTypes = []any{
 	(*ExportAllocRequest)(nil),          // 0: berth.v1.ExportAllocRequest
 	(*CopyFrame)(nil),                   // 1: berth.v1.CopyFrame
@@ -1923,81 +2012,88 @@ var file_berth_v1_backup_proto_goTypes = []any{
 	(*BackupRef)(nil),                   // 10: berth.v1.BackupRef
 	(*ListBackupsResponse)(nil),         // 11: berth.v1.ListBackupsResponse
 	(*RestoreAllocRequest)(nil),         // 12: berth.v1.RestoreAllocRequest
-	(*BackupOrder)(nil),                 // 13: berth.v1.BackupOrder
-	(*RestoreBackupVolumesRequest)(nil), // 14: berth.v1.RestoreBackupVolumesRequest
-	(*VMBackupStatus)(nil),              // 15: berth.v1.VMBackupStatus
-	(*CaptureOrder)(nil),                // 16: berth.v1.CaptureOrder
-	nil,                                 // 17: berth.v1.VMBackupScope.NamespacesEntry
-	nil,                                 // 18: berth.v1.RestoreBackupVolumesRequest.VolumesEntry
-	(*CopyProgress)(nil),                // 19: berth.v1.CopyProgress
-	(*RetainedDisk)(nil),                // 20: berth.v1.RetainedDisk
-	(*Image)(nil),                       // 21: berth.v1.Image
-	(*timestamppb.Timestamp)(nil),       // 22: google.protobuf.Timestamp
-	(*Job)(nil),                         // 23: berth.v1.Job
-	(*Resource)(nil),                    // 24: berth.v1.Resource
-	(*VolumeSpec)(nil),                  // 25: berth.v1.VolumeSpec
-	(*BackupPolicy)(nil),                // 26: berth.v1.BackupPolicy
-	(*BackupScope)(nil),                 // 27: berth.v1.BackupScope
-	(*ListStoredBackupsRequest)(nil),    // 28: berth.v1.ListStoredBackupsRequest
-	(*AdoptBackupsRequest)(nil),         // 29: berth.v1.AdoptBackupsRequest
-	(*VerifyBackupTargetRequest)(nil),   // 30: berth.v1.VerifyBackupTargetRequest
-	(*ListStoredBackupsResponse)(nil),   // 31: berth.v1.ListStoredBackupsResponse
-	(*BackupTargetStatus)(nil),          // 32: berth.v1.BackupTargetStatus
+	(*CancelRestoreRequest)(nil),        // 13: berth.v1.CancelRestoreRequest
+	(*BackupOrder)(nil),                 // 14: berth.v1.BackupOrder
+	(*RestoreBackupVolumesRequest)(nil), // 15: berth.v1.RestoreBackupVolumesRequest
+	(*VMBackupStatus)(nil),              // 16: berth.v1.VMBackupStatus
+	(*CaptureOrder)(nil),                // 17: berth.v1.CaptureOrder
+	nil,                                 // 18: berth.v1.VMBackupScope.NamespacesEntry
+	nil,                                 // 19: berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	(*CopyProgress)(nil),                // 20: berth.v1.CopyProgress
+	(*RetainedDisk)(nil),                // 21: berth.v1.RetainedDisk
+	(*Image)(nil),                       // 22: berth.v1.Image
+	(*timestamppb.Timestamp)(nil),       // 23: google.protobuf.Timestamp
+	(*Job)(nil),                         // 24: berth.v1.Job
+	(*Resource)(nil),                    // 25: berth.v1.Resource
+	(*VolumeSpec)(nil),                  // 26: berth.v1.VolumeSpec
+	(*BackupPolicy)(nil),                // 27: berth.v1.BackupPolicy
+	(*BackupScope)(nil),                 // 28: berth.v1.BackupScope
+	(*ListStoredBackupsRequest)(nil),    // 29: berth.v1.ListStoredBackupsRequest
+	(*AdoptBackupsRequest)(nil),         // 30: berth.v1.AdoptBackupsRequest
+	(*DeleteBackupsRequest)(nil),        // 31: berth.v1.DeleteBackupsRequest
+	(*VerifyBackupTargetRequest)(nil),   // 32: berth.v1.VerifyBackupTargetRequest
+	(*ListStoredBackupsResponse)(nil),   // 33: berth.v1.ListStoredBackupsResponse
+	(*BackupTargetStatus)(nil),          // 34: berth.v1.BackupTargetStatus
+	(*RestoreStatus)(nil),               // 35: berth.v1.RestoreStatus
 }
 var file_berth_v1_backup_proto_depIdxs = []int32{
-	19, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
+	20, // 0: berth.v1.CopyFrame.progress:type_name -> berth.v1.CopyProgress
 	3,  // 1: berth.v1.CopyFrame.chunk:type_name -> berth.v1.CopyChunk
 	5,  // 2: berth.v1.CopyFrame.image:type_name -> berth.v1.CapturedImage
 	7,  // 3: berth.v1.CopyFrame.backup:type_name -> berth.v1.Backup
-	20, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
+	21, // 4: berth.v1.CopyFrame.staged:type_name -> berth.v1.RetainedDisk
 	2,  // 5: berth.v1.CopyFrame.created:type_name -> berth.v1.CreatedVM
 	0,  // 6: berth.v1.CaptureImagesRequest.alloc:type_name -> berth.v1.ExportAllocRequest
 	10, // 7: berth.v1.CaptureImagesRequest.backup:type_name -> berth.v1.BackupRef
-	21, // 8: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
-	22, // 9: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
+	22, // 8: berth.v1.CapturedImage.image:type_name -> berth.v1.Image
+	23, // 9: berth.v1.Backup.time:type_name -> google.protobuf.Timestamp
 	9,  // 10: berth.v1.Backup.disks:type_name -> berth.v1.BackupDisk
-	23, // 11: berth.v1.Backup.job:type_name -> berth.v1.Job
+	24, // 11: berth.v1.Backup.job:type_name -> berth.v1.Job
 	9,  // 12: berth.v1.Backup.extras:type_name -> berth.v1.BackupDisk
-	24, // 13: berth.v1.Backup.resource:type_name -> berth.v1.Resource
-	17, // 14: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
+	25, // 13: berth.v1.Backup.resource:type_name -> berth.v1.Resource
+	18, // 14: berth.v1.VMBackupScope.namespaces:type_name -> berth.v1.VMBackupScope.NamespacesEntry
 	9,  // 15: berth.v1.VMBackupScope.restored_volumes:type_name -> berth.v1.BackupDisk
-	25, // 16: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
+	26, // 16: berth.v1.BackupDisk.settings:type_name -> berth.v1.VolumeSpec
 	7,  // 17: berth.v1.ListBackupsResponse.backups:type_name -> berth.v1.Backup
 	6,  // 18: berth.v1.BackupOrder.request:type_name -> berth.v1.BackupAllocRequest
-	23, // 19: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
+	24, // 19: berth.v1.BackupOrder.job:type_name -> berth.v1.Job
 	9,  // 20: berth.v1.BackupOrder.volumes:type_name -> berth.v1.BackupDisk
-	24, // 21: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
-	26, // 22: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
+	25, // 21: berth.v1.BackupOrder.resource:type_name -> berth.v1.Resource
+	27, // 22: berth.v1.BackupOrder.policy:type_name -> berth.v1.BackupPolicy
 	10, // 23: berth.v1.RestoreBackupVolumesRequest.backup:type_name -> berth.v1.BackupRef
-	18, // 24: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
-	22, // 25: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
+	19, // 24: berth.v1.RestoreBackupVolumesRequest.volumes:type_name -> berth.v1.RestoreBackupVolumesRequest.VolumesEntry
+	23, // 25: berth.v1.VMBackupStatus.time:type_name -> google.protobuf.Timestamp
 	0,  // 26: berth.v1.CaptureOrder.alloc:type_name -> berth.v1.ExportAllocRequest
 	10, // 27: berth.v1.CaptureOrder.backup:type_name -> berth.v1.BackupRef
-	27, // 28: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
+	28, // 28: berth.v1.VMBackupScope.NamespacesEntry.value:type_name -> berth.v1.BackupScope
 	0,  // 29: berth.v1.BackupService.ExportAlloc:input_type -> berth.v1.ExportAllocRequest
 	4,  // 30: berth.v1.BackupService.CaptureImages:input_type -> berth.v1.CaptureImagesRequest
 	6,  // 31: berth.v1.BackupService.BackupAlloc:input_type -> berth.v1.BackupAllocRequest
 	10, // 32: berth.v1.BackupService.ListBackups:input_type -> berth.v1.BackupRef
-	28, // 33: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
-	29, // 34: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
-	30, // 35: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
-	10, // 36: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
-	12, // 37: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
-	10, // 38: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
-	14, // 39: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
-	1,  // 40: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 41: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
-	1,  // 42: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
-	11, // 43: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
-	31, // 44: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	31, // 45: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
-	32, // 46: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
-	1,  // 47: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
-	1,  // 48: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
-	1,  // 49: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
-	1,  // 50: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
-	40, // [40:51] is the sub-list for method output_type
-	29, // [29:40] is the sub-list for method input_type
+	29, // 33: berth.v1.BackupService.ListStoredBackups:input_type -> berth.v1.ListStoredBackupsRequest
+	30, // 34: berth.v1.BackupService.AdoptBackups:input_type -> berth.v1.AdoptBackupsRequest
+	31, // 35: berth.v1.BackupService.DeleteBackups:input_type -> berth.v1.DeleteBackupsRequest
+	32, // 36: berth.v1.BackupService.VerifyBackupTarget:input_type -> berth.v1.VerifyBackupTargetRequest
+	10, // 37: berth.v1.BackupService.VerifyBackup:input_type -> berth.v1.BackupRef
+	12, // 38: berth.v1.BackupService.RestoreAlloc:input_type -> berth.v1.RestoreAllocRequest
+	13, // 39: berth.v1.BackupService.CancelRestore:input_type -> berth.v1.CancelRestoreRequest
+	10, // 40: berth.v1.BackupService.StageBackup:input_type -> berth.v1.BackupRef
+	15, // 41: berth.v1.BackupService.RestoreBackupVolumes:input_type -> berth.v1.RestoreBackupVolumesRequest
+	1,  // 42: berth.v1.BackupService.ExportAlloc:output_type -> berth.v1.CopyFrame
+	1,  // 43: berth.v1.BackupService.CaptureImages:output_type -> berth.v1.CopyFrame
+	1,  // 44: berth.v1.BackupService.BackupAlloc:output_type -> berth.v1.CopyFrame
+	11, // 45: berth.v1.BackupService.ListBackups:output_type -> berth.v1.ListBackupsResponse
+	33, // 46: berth.v1.BackupService.ListStoredBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	33, // 47: berth.v1.BackupService.AdoptBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	33, // 48: berth.v1.BackupService.DeleteBackups:output_type -> berth.v1.ListStoredBackupsResponse
+	34, // 49: berth.v1.BackupService.VerifyBackupTarget:output_type -> berth.v1.BackupTargetStatus
+	1,  // 50: berth.v1.BackupService.VerifyBackup:output_type -> berth.v1.CopyFrame
+	1,  // 51: berth.v1.BackupService.RestoreAlloc:output_type -> berth.v1.CopyFrame
+	35, // 52: berth.v1.BackupService.CancelRestore:output_type -> berth.v1.RestoreStatus
+	1,  // 53: berth.v1.BackupService.StageBackup:output_type -> berth.v1.CopyFrame
+	1,  // 54: berth.v1.BackupService.RestoreBackupVolumes:output_type -> berth.v1.CopyFrame
+	42, // [42:55] is the sub-list for method output_type
+	29, // [29:42] is the sub-list for method input_type
 	29, // [29:29] is the sub-list for extension type_name
 	29, // [29:29] is the sub-list for extension extendee
 	0,  // [0:29] is the sub-list for field type_name
@@ -2014,6 +2110,7 @@ func file_berth_v1_backup_proto_init() {
 	file_berth_v1_job_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resource_proto_init()
+	file_berth_v1_restore_status_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_backup_proto_msgTypes[1].OneofWrappers = []any{
@@ -2028,7 +2125,7 @@ func file_berth_v1_backup_proto_init() {
 		(*CaptureImagesRequest_Alloc)(nil),
 		(*CaptureImagesRequest_Backup)(nil),
 	}
-	file_berth_v1_backup_proto_msgTypes[16].OneofWrappers = []any{
+	file_berth_v1_backup_proto_msgTypes[17].OneofWrappers = []any{
 		(*CaptureOrder_Alloc)(nil),
 		(*CaptureOrder_Backup)(nil),
 	}
@@ -2038,7 +2135,7 @@ func file_berth_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_backup_proto_rawDesc), len(file_berth_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

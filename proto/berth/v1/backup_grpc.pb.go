@@ -27,9 +27,11 @@ const (
 	BackupService_ListBackups_FullMethodName          = "/berth.v1.BackupService/ListBackups"
 	BackupService_ListStoredBackups_FullMethodName    = "/berth.v1.BackupService/ListStoredBackups"
 	BackupService_AdoptBackups_FullMethodName         = "/berth.v1.BackupService/AdoptBackups"
+	BackupService_DeleteBackups_FullMethodName        = "/berth.v1.BackupService/DeleteBackups"
 	BackupService_VerifyBackupTarget_FullMethodName   = "/berth.v1.BackupService/VerifyBackupTarget"
 	BackupService_VerifyBackup_FullMethodName         = "/berth.v1.BackupService/VerifyBackup"
 	BackupService_RestoreAlloc_FullMethodName         = "/berth.v1.BackupService/RestoreAlloc"
+	BackupService_CancelRestore_FullMethodName        = "/berth.v1.BackupService/CancelRestore"
 	BackupService_StageBackup_FullMethodName          = "/berth.v1.BackupService/StageBackup"
 	BackupService_RestoreBackupVolumes_FullMethodName = "/berth.v1.BackupService/RestoreBackupVolumes"
 )
@@ -55,12 +57,18 @@ type BackupServiceClient interface {
 	// AdoptBackups transfers to a namespace the backups that its namesake in another cluster, or an earlier
 	// namespace of the same name, has created. It returns them.
 	AdoptBackups(ctx context.Context, in *AdoptBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error)
+	// DeleteBackups permanently deletes backups of a volume or a VM from a backup target, and returns them. Data that
+	// later backups build on stays until those are deleted.
+	DeleteBackups(ctx context.Context, in *DeleteBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error)
 	// VerifyBackupTarget reads and checks all data at a backup target.
 	VerifyBackupTarget(ctx context.Context, in *VerifyBackupTargetRequest, opts ...grpc.CallOption) (*BackupTargetStatus, error)
 	// VerifyBackup checks a backup and its parents against their checksums.
 	VerifyBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
-	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM.
+	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM. The restore of volumes continues if the
+	// caller disconnects.
 	RestoreAlloc(ctx context.Context, in *RestoreAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
+	// CancelRestore ends the unfinished in-place restore that includes a volume. The result has the phase in which it ended.
+	CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*RestoreStatus, error)
 	// StageBackup unpacks a backup into the node's recycle bin. To start the VM from it with its
 	// original identity, pass the entry's ID to RegisterJob as restore_disk_id.
 	StageBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
@@ -165,6 +173,16 @@ func (c *backupServiceClient) AdoptBackups(ctx context.Context, in *AdoptBackups
 	return out, nil
 }
 
+func (c *backupServiceClient) DeleteBackups(ctx context.Context, in *DeleteBackupsRequest, opts ...grpc.CallOption) (*ListStoredBackupsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListStoredBackupsResponse)
+	err := c.cc.Invoke(ctx, BackupService_DeleteBackups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *backupServiceClient) VerifyBackupTarget(ctx context.Context, in *VerifyBackupTargetRequest, opts ...grpc.CallOption) (*BackupTargetStatus, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BackupTargetStatus)
@@ -212,6 +230,16 @@ func (c *backupServiceClient) RestoreAlloc(ctx context.Context, in *RestoreAlloc
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type BackupService_RestoreAllocClient = grpc.ServerStreamingClient[CopyFrame]
+
+func (c *backupServiceClient) CancelRestore(ctx context.Context, in *CancelRestoreRequest, opts ...grpc.CallOption) (*RestoreStatus, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RestoreStatus)
+	err := c.cc.Invoke(ctx, BackupService_CancelRestore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *backupServiceClient) StageBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -272,12 +300,18 @@ type BackupServiceServer interface {
 	// AdoptBackups transfers to a namespace the backups that its namesake in another cluster, or an earlier
 	// namespace of the same name, has created. It returns them.
 	AdoptBackups(context.Context, *AdoptBackupsRequest) (*ListStoredBackupsResponse, error)
+	// DeleteBackups permanently deletes backups of a volume or a VM from a backup target, and returns them. Data that
+	// later backups build on stays until those are deleted.
+	DeleteBackups(context.Context, *DeleteBackupsRequest) (*ListStoredBackupsResponse, error)
 	// VerifyBackupTarget reads and checks all data at a backup target.
 	VerifyBackupTarget(context.Context, *VerifyBackupTargetRequest) (*BackupTargetStatus, error)
 	// VerifyBackup checks a backup and its parents against their checksums.
 	VerifyBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error
-	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM.
+	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM. The restore of volumes continues if the
+	// caller disconnects.
 	RestoreAlloc(*RestoreAllocRequest, grpc.ServerStreamingServer[CopyFrame]) error
+	// CancelRestore ends the unfinished in-place restore that includes a volume. The result has the phase in which it ended.
+	CancelRestore(context.Context, *CancelRestoreRequest) (*RestoreStatus, error)
 	// StageBackup unpacks a backup into the node's recycle bin. To start the VM from it with its
 	// original identity, pass the entry's ID to RegisterJob as restore_disk_id.
 	StageBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error
@@ -313,6 +347,9 @@ func (UnimplementedBackupServiceServer) ListStoredBackups(context.Context, *List
 func (UnimplementedBackupServiceServer) AdoptBackups(context.Context, *AdoptBackupsRequest) (*ListStoredBackupsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AdoptBackups not implemented")
 }
+func (UnimplementedBackupServiceServer) DeleteBackups(context.Context, *DeleteBackupsRequest) (*ListStoredBackupsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteBackups not implemented")
+}
 func (UnimplementedBackupServiceServer) VerifyBackupTarget(context.Context, *VerifyBackupTargetRequest) (*BackupTargetStatus, error) {
 	return nil, status.Error(codes.Unimplemented, "method VerifyBackupTarget not implemented")
 }
@@ -321,6 +358,9 @@ func (UnimplementedBackupServiceServer) VerifyBackup(*BackupRef, grpc.ServerStre
 }
 func (UnimplementedBackupServiceServer) RestoreAlloc(*RestoreAllocRequest, grpc.ServerStreamingServer[CopyFrame]) error {
 	return status.Error(codes.Unimplemented, "method RestoreAlloc not implemented")
+}
+func (UnimplementedBackupServiceServer) CancelRestore(context.Context, *CancelRestoreRequest) (*RestoreStatus, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelRestore not implemented")
 }
 func (UnimplementedBackupServiceServer) StageBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error {
 	return status.Error(codes.Unimplemented, "method StageBackup not implemented")
@@ -436,6 +476,24 @@ func _BackupService_AdoptBackups_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _BackupService_DeleteBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteBackupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServiceServer).DeleteBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BackupService_DeleteBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServiceServer).DeleteBackups(ctx, req.(*DeleteBackupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _BackupService_VerifyBackupTarget_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(VerifyBackupTargetRequest)
 	if err := dec(in); err != nil {
@@ -475,6 +533,24 @@ func _BackupService_RestoreAlloc_Handler(srv interface{}, stream grpc.ServerStre
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type BackupService_RestoreAllocServer = grpc.ServerStreamingServer[CopyFrame]
+
+func _BackupService_CancelRestore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelRestoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BackupServiceServer).CancelRestore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: BackupService_CancelRestore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BackupServiceServer).CancelRestore(ctx, req.(*CancelRestoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _BackupService_StageBackup_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(BackupRef)
@@ -518,8 +594,16 @@ var BackupService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _BackupService_AdoptBackups_Handler,
 		},
 		{
+			MethodName: "DeleteBackups",
+			Handler:    _BackupService_DeleteBackups_Handler,
+		},
+		{
 			MethodName: "VerifyBackupTarget",
 			Handler:    _BackupService_VerifyBackupTarget_Handler,
+		},
+		{
+			MethodName: "CancelRestore",
+			Handler:    _BackupService_CancelRestore_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

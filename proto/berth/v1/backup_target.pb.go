@@ -567,6 +567,79 @@ func (x *AdoptBackupsRequest) GetNamespace() string {
 	return ""
 }
 
+// DeleteBackupsRequest selects backups that belong to a namespace.
+type DeleteBackupsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty: "default".
+	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	// StoredBackup.source_id of the volume or VM. A backup of any other, such as a namesake, is not deleted.
+	SourceId string `protobuf:"bytes,2,opt,name=source_id,json=sourceId,proto3" json:"source_id,omitempty"`
+	// The whole IDs of the backups. At least one is required.
+	Ids []string `protobuf:"bytes,3,rep,name=ids,proto3" json:"ids,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteBackupsRequest) Reset() {
+	*x = DeleteBackupsRequest{}
+	mi := &file_berth_v1_backup_target_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteBackupsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteBackupsRequest) ProtoMessage() {}
+
+func (x *DeleteBackupsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_backup_target_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteBackupsRequest.ProtoReflect.Descriptor instead.
+func (*DeleteBackupsRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_backup_target_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *DeleteBackupsRequest) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *DeleteBackupsRequest) GetSourceId() string {
+	if x != nil {
+		return x.SourceId
+	}
+	return ""
+}
+
+func (x *DeleteBackupsRequest) GetIds() []string {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *DeleteBackupsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // VerifyBackupTargetRequest names a backup target.
 type VerifyBackupTargetRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -577,7 +650,7 @@ type VerifyBackupTargetRequest struct {
 
 func (x *VerifyBackupTargetRequest) Reset() {
 	*x = VerifyBackupTargetRequest{}
-	mi := &file_berth_v1_backup_target_proto_msgTypes[7]
+	mi := &file_berth_v1_backup_target_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -589,7 +662,7 @@ func (x *VerifyBackupTargetRequest) String() string {
 func (*VerifyBackupTargetRequest) ProtoMessage() {}
 
 func (x *VerifyBackupTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_backup_target_proto_msgTypes[7]
+	mi := &file_berth_v1_backup_target_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -602,7 +675,7 @@ func (x *VerifyBackupTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupTargetRequest.ProtoReflect.Descriptor instead.
 func (*VerifyBackupTargetRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_backup_target_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_backup_target_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VerifyBackupTargetRequest) GetTarget() string {
@@ -659,6 +732,11 @@ const file_berth_v1_backup_target_proto_rawDesc = "" +
 	"\x13AdoptBackupsRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"{\n" +
+	"\x14DeleteBackupsRequest\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x1b\n" +
+	"\tsource_id\x18\x02 \x01(\tR\bsourceId\x12\x10\n" +
+	"\x03ids\x18\x03 \x03(\tR\x03ids\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"3\n" +
 	"\x19VerifyBackupTargetRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06targetB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
@@ -675,7 +753,7 @@ func file_berth_v1_backup_target_proto_rawDescGZIP() []byte {
 	return file_berth_v1_backup_target_proto_rawDescData
 }
 
-var file_berth_v1_backup_target_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_backup_target_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_berth_v1_backup_target_proto_goTypes = []any{
 	(*BackupTargetStatus)(nil),        // 0: berth.v1.BackupTargetStatus
 	(*BackupRepository)(nil),          // 1: berth.v1.BackupRepository
@@ -684,14 +762,15 @@ var file_berth_v1_backup_target_proto_goTypes = []any{
 	(*ListStoredBackupsRequest)(nil),  // 4: berth.v1.ListStoredBackupsRequest
 	(*ListStoredBackupsResponse)(nil), // 5: berth.v1.ListStoredBackupsResponse
 	(*AdoptBackupsRequest)(nil),       // 6: berth.v1.AdoptBackupsRequest
-	(*VerifyBackupTargetRequest)(nil), // 7: berth.v1.VerifyBackupTargetRequest
-	(*timestamppb.Timestamp)(nil),     // 8: google.protobuf.Timestamp
+	(*DeleteBackupsRequest)(nil),      // 7: berth.v1.DeleteBackupsRequest
+	(*VerifyBackupTargetRequest)(nil), // 8: berth.v1.VerifyBackupTargetRequest
+	(*timestamppb.Timestamp)(nil),     // 9: google.protobuf.Timestamp
 }
 var file_berth_v1_backup_target_proto_depIdxs = []int32{
 	1, // 0: berth.v1.BackupTargetStatus.repositories:type_name -> berth.v1.BackupRepository
-	8, // 1: berth.v1.BackupTargetStatus.verify_time:type_name -> google.protobuf.Timestamp
-	8, // 2: berth.v1.BackupScope.unrecorded_since:type_name -> google.protobuf.Timestamp
-	8, // 3: berth.v1.StoredBackup.create_time:type_name -> google.protobuf.Timestamp
+	9, // 1: berth.v1.BackupTargetStatus.verify_time:type_name -> google.protobuf.Timestamp
+	9, // 2: berth.v1.BackupScope.unrecorded_since:type_name -> google.protobuf.Timestamp
+	9, // 3: berth.v1.StoredBackup.create_time:type_name -> google.protobuf.Timestamp
 	3, // 4: berth.v1.ListStoredBackupsResponse.backups:type_name -> berth.v1.StoredBackup
 	5, // [5:5] is the sub-list for method output_type
 	5, // [5:5] is the sub-list for method input_type
@@ -711,7 +790,7 @@ func file_berth_v1_backup_target_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_backup_target_proto_rawDesc), len(file_berth_v1_backup_target_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

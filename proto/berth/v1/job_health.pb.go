@@ -26,6 +26,7 @@ type JobHealth struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "healthy": every desired instance is ready.
 	// "starting": instances are starting, and none has a fault.
+	// "restoring": the volumes of an instance are being restored from a backup, and none has a fault.
 	// "degraded": an instance has exited, fails a check, is unreachable or cannot apply an update,
 	// or only part of a service can be placed.
 	// "crash-looping": an instance exits repeatedly.

@@ -1207,6 +1207,8 @@ type VolumeState struct {
 	AwaitsUpload bool `protobuf:"varint,171,opt,name=awaits_upload,json=awaitsUpload,proto3" json:"awaits_upload,omitempty"`
 	// When the last revert of this volume alone began. The next boot of a VM that uses it renews the generation ID.
 	RevertTime *timestamppb.Timestamp `protobuf:"bytes,172,opt,name=revert_time,json=revertTime,proto3" json:"revert_time,omitempty"`
+	// A restore that is unfinished, or has not succeeded. Only the phases incomplete and failed are stored.
+	Restore *RestoreStatus `protobuf:"bytes,210,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Oldest first.
 	Snapshots []*VolumeSnapshot `protobuf:"bytes,5,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	// Nodes that may have the volume open.
@@ -1428,6 +1430,13 @@ func (x *VolumeState) GetAwaitsUpload() bool {
 func (x *VolumeState) GetRevertTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.RevertTime
+	}
+	return nil
+}
+
+func (x *VolumeState) GetRestore() *RestoreStatus {
+	if x != nil {
+		return x.Restore
 	}
 	return nil
 }
@@ -2106,7 +2115,7 @@ var File_berth_v1_storage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfc\x03\n" +
+	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfc\x03\n" +
 	"\vStoragePool\x12)\n" +
 	"\x05local\x18\x01 \x01(\v2\x13.berth.v1.LocalPoolR\x05local\x12#\n" +
 	"\x03rbd\x18\x02 \x01(\v2\x11.berth.v1.RBDPoolR\x03rbd\x128\n" +
@@ -2207,7 +2216,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\x97\r\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xd1\r\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2234,7 +2243,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\astandby\x18\xaa\x01 \x01(\bB\x04\xf0\xe0\x18\x04R\astandby\x12*\n" +
 	"\rawaits_upload\x18\xab\x01 \x01(\bB\x04\xf0\xe0\x18\x04R\fawaitsUpload\x12B\n" +
 	"\vrevert_time\x18\xac\x01 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xf0\xe0\x18\x05R\n" +
-	"revertTime\x126\n" +
+	"revertTime\x128\n" +
+	"\arestore\x18\xd2\x01 \x01(\v2\x17.berth.v1.RestoreStatusB\x04\xf0\xe0\x18\x05R\arestore\x126\n" +
 	"\tsnapshots\x18\x05 \x03(\v2\x18.berth.v1.VolumeSnapshotR\tsnapshots\x120\n" +
 	"\awriters\x18\x06 \x03(\v2\x16.berth.v1.VolumeWriterR\awriters\x12\x1d\n" +
 	"\n" +
@@ -2371,8 +2381,9 @@ var file_berth_v1_storage_proto_goTypes = []any{
 	nil,                           // 24: berth.v1.VolumeCopy.HandleEntry
 	(*Constraint)(nil),            // 25: berth.v1.Constraint
 	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
-	(*VMOperation)(nil),           // 27: berth.v1.VMOperation
-	(*VMSnapshot)(nil),            // 28: berth.v1.VMSnapshot
+	(*RestoreStatus)(nil),         // 27: berth.v1.RestoreStatus
+	(*VMOperation)(nil),           // 28: berth.v1.VMOperation
+	(*VMSnapshot)(nil),            // 29: berth.v1.VMSnapshot
 }
 var file_berth_v1_storage_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.StoragePool.local:type_name -> berth.v1.LocalPool
@@ -2388,31 +2399,32 @@ var file_berth_v1_storage_proto_depIdxs = []int32{
 	13, // 10: berth.v1.VolumeSpec.backup:type_name -> berth.v1.BackupPolicy
 	23, // 11: berth.v1.VolumeState.handle:type_name -> berth.v1.VolumeState.HandleEntry
 	26, // 12: berth.v1.VolumeState.revert_time:type_name -> google.protobuf.Timestamp
-	19, // 13: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
-	18, // 14: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
-	26, // 15: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
-	20, // 16: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
-	26, // 17: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
-	16, // 18: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
-	17, // 19: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
-	17, // 20: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
-	26, // 21: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
-	26, // 22: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
-	0,  // 23: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
-	27, // 24: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
-	1,  // 25: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
-	24, // 26: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
-	19, // 27: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
-	26, // 28: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	26, // 29: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	28, // 30: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
-	26, // 31: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	11, // 32: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	27, // 13: berth.v1.VolumeState.restore:type_name -> berth.v1.RestoreStatus
+	19, // 14: berth.v1.VolumeState.snapshots:type_name -> berth.v1.VolumeSnapshot
+	18, // 15: berth.v1.VolumeState.writers:type_name -> berth.v1.VolumeWriter
+	26, // 16: berth.v1.VolumeState.delete_time:type_name -> google.protobuf.Timestamp
+	20, // 17: berth.v1.VolumeState.last_backup:type_name -> berth.v1.VolumeBackup
+	26, // 18: berth.v1.VolumeState.expire_time:type_name -> google.protobuf.Timestamp
+	16, // 19: berth.v1.VolumeState.operation:type_name -> berth.v1.VolumeOperation
+	17, // 20: berth.v1.VolumeState.move:type_name -> berth.v1.VolumeCopy
+	17, // 21: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
+	26, // 22: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
+	26, // 23: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
+	0,  // 24: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
+	28, // 25: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
+	1,  // 26: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	24, // 27: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	19, // 28: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
+	26, // 29: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	26, // 30: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	29, // 31: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
+	26, // 32: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	11, // 33: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }
@@ -2421,6 +2433,7 @@ func file_berth_v1_storage_proto_init() {
 		return
 	}
 	file_berth_v1_constraint_proto_init()
+	file_berth_v1_restore_status_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_vm_snapshot_proto_init()
 	type x struct{}

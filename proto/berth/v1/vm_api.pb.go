@@ -35,7 +35,7 @@ type VMInfo struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// What declares the VM: "vm" or "job".
 	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
-	// "importing": its disks are being uploaded.
+	// "importing": its disks are being uploaded. "restoring": they are being restored from a backup.
 	// "creating": its disks are being created. "waiting": it has no host yet. "starting", "running", "paused",
 	// "suspended", "migrating", "stopping", "stopped", "failed", "deleting", or "unknown": its host is unreachable.
 	State string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
@@ -85,6 +85,8 @@ type VMInfo struct {
 	ImportProgress *VMImportProgress `protobuf:"bytes,41,opt,name=import_progress,json=importProgress,proto3" json:"import_progress,omitempty"`
 	// The virtual hardware that the VM's host reports, without the CPU.
 	Hardware *VMHardware `protobuf:"bytes,50,opt,name=hardware,proto3" json:"hardware,omitempty"`
+	// A restore of the VM's disks that is unfinished, or has not succeeded.
+	Restore *RestoreStatus `protobuf:"bytes,210,opt,name=restore,proto3" json:"restore,omitempty"`
 	// The VM's task, and its current allocation for AllocService and BackupService. alloc_id is empty if the VM has none.
 	Job           string `protobuf:"bytes,30,opt,name=job,proto3" json:"job,omitempty"`
 	Group         string `protobuf:"bytes,31,opt,name=group,proto3" json:"group,omitempty"`
@@ -338,6 +340,13 @@ func (x *VMInfo) GetImportProgress() *VMImportProgress {
 func (x *VMInfo) GetHardware() *VMHardware {
 	if x != nil {
 		return x.Hardware
+	}
+	return nil
+}
+
+func (x *VMInfo) GetRestore() *RestoreStatus {
+	if x != nil {
+		return x.Restore
 	}
 	return nil
 }
@@ -1829,7 +1838,7 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf4\b\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa8\t\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1866,7 +1875,8 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"start_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12*\n" +
 	"\x06origin\x18( \x01(\v2\x12.berth.v1.VMOriginR\x06origin\x12C\n" +
 	"\x0fimport_progress\x18) \x01(\v2\x1a.berth.v1.VMImportProgressR\x0eimportProgress\x120\n" +
-	"\bhardware\x182 \x01(\v2\x14.berth.v1.VMHardwareR\bhardware\x12\x10\n" +
+	"\bhardware\x182 \x01(\v2\x14.berth.v1.VMHardwareR\bhardware\x122\n" +
+	"\arestore\x18\xd2\x01 \x01(\v2\x17.berth.v1.RestoreStatusR\arestore\x12\x10\n" +
 	"\x03job\x18\x1e \x01(\tR\x03job\x12\x14\n" +
 	"\x05group\x18\x1f \x01(\tR\x05group\x12\x14\n" +
 	"\x05index\x18  \x01(\rR\x05index\x12\x12\n" +
@@ -2057,13 +2067,14 @@ var file_berth_v1_vm_api_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
 	(*VMOrigin)(nil),              // 21: berth.v1.VMOrigin
 	(*VMHardware)(nil),            // 22: berth.v1.VMHardware
-	(*durationpb.Duration)(nil),   // 23: google.protobuf.Duration
-	(*VMDisk)(nil),                // 24: berth.v1.VMDisk
-	(*VMNetwork)(nil),             // 25: berth.v1.VMNetwork
-	(*BackupRef)(nil),             // 26: berth.v1.BackupRef
-	(*VM)(nil),                    // 27: berth.v1.VM
-	(*VMSize)(nil),                // 28: berth.v1.VMSize
-	(*CopyFrame)(nil),             // 29: berth.v1.CopyFrame
+	(*RestoreStatus)(nil),         // 23: berth.v1.RestoreStatus
+	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
+	(*VMDisk)(nil),                // 25: berth.v1.VMDisk
+	(*VMNetwork)(nil),             // 26: berth.v1.VMNetwork
+	(*BackupRef)(nil),             // 27: berth.v1.BackupRef
+	(*VM)(nil),                    // 28: berth.v1.VM
+	(*VMSize)(nil),                // 29: berth.v1.VMSize
+	(*CopyFrame)(nil),             // 30: berth.v1.CopyFrame
 }
 var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	2,  // 0: berth.v1.VMInfo.disks:type_name -> berth.v1.VMDiskInfo
@@ -2075,40 +2086,41 @@ var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	21, // 6: berth.v1.VMInfo.origin:type_name -> berth.v1.VMOrigin
 	1,  // 7: berth.v1.VMInfo.import_progress:type_name -> berth.v1.VMImportProgress
 	22, // 8: berth.v1.VMInfo.hardware:type_name -> berth.v1.VMHardware
-	20, // 9: berth.v1.VMImportProgress.update_time:type_name -> google.protobuf.Timestamp
-	23, // 10: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 11: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
-	23, // 12: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
-	24, // 13: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
-	18, // 14: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
-	25, // 15: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
-	19, // 16: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
-	26, // 17: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
-	27, // 18: berth.v1.ImportVMRequest.spec:type_name -> berth.v1.VM
-	21, // 19: berth.v1.ImportVMRequest.origin:type_name -> berth.v1.VMOrigin
-	17, // 20: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
-	28, // 21: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
-	4,  // 22: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
-	6,  // 23: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
-	7,  // 24: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
-	9,  // 25: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
-	10, // 26: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
-	11, // 27: berth.v1.VMService.ImportVM:input_type -> berth.v1.ImportVMRequest
-	13, // 28: berth.v1.VMService.UploadVMDisk:input_type -> berth.v1.UploadVMDiskRequest
-	15, // 29: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
-	5,  // 30: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
-	0,  // 31: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
-	8,  // 32: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
-	29, // 33: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
-	29, // 34: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
-	12, // 35: berth.v1.VMService.ImportVM:output_type -> berth.v1.ImportVMResponse
-	14, // 36: berth.v1.VMService.UploadVMDisk:output_type -> berth.v1.UploadVMDiskResponse
-	16, // 37: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
-	30, // [30:38] is the sub-list for method output_type
-	22, // [22:30] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	23, // 9: berth.v1.VMInfo.restore:type_name -> berth.v1.RestoreStatus
+	20, // 10: berth.v1.VMImportProgress.update_time:type_name -> google.protobuf.Timestamp
+	24, // 11: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 12: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
+	24, // 13: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
+	25, // 14: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
+	18, // 15: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
+	26, // 16: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
+	19, // 17: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
+	27, // 18: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
+	28, // 19: berth.v1.ImportVMRequest.spec:type_name -> berth.v1.VM
+	21, // 20: berth.v1.ImportVMRequest.origin:type_name -> berth.v1.VMOrigin
+	17, // 21: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
+	29, // 22: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
+	4,  // 23: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
+	6,  // 24: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
+	7,  // 25: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
+	9,  // 26: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
+	10, // 27: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
+	11, // 28: berth.v1.VMService.ImportVM:input_type -> berth.v1.ImportVMRequest
+	13, // 29: berth.v1.VMService.UploadVMDisk:input_type -> berth.v1.UploadVMDiskRequest
+	15, // 30: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
+	5,  // 31: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
+	0,  // 32: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
+	8,  // 33: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
+	30, // 34: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
+	30, // 35: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
+	12, // 36: berth.v1.VMService.ImportVM:output_type -> berth.v1.ImportVMResponse
+	14, // 37: berth.v1.VMService.UploadVMDisk:output_type -> berth.v1.UploadVMDiskResponse
+	16, // 38: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
+	31, // [31:39] is the sub-list for method output_type
+	23, // [23:31] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_api_proto_init() }
@@ -2117,6 +2129,7 @@ func file_berth_v1_vm_api_proto_init() {
 		return
 	}
 	file_berth_v1_backup_proto_init()
+	file_berth_v1_restore_status_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_vm_proto_init()
 	file_berth_v1_vm_hardware_proto_init()

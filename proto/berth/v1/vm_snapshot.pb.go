@@ -344,8 +344,14 @@ type VMRestore struct {
 	// That destination, with any password redacted. Empty: the first.
 	Place string `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
 	// As in Backup.
-	Machine       string `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
-	Id            string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	Machine string `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	Id      string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	// No volume has been written yet. After it has verified the backup, the node sends a chunk without data, and
+	// waits for one in return. The leader sends that once it has cleared this field.
+	Verifying bool `protobuf:"varint,5,opt,name=verifying,proto3" json:"verifying,omitempty"`
+	// Only the operation's volumes are restored, and not the VM's own disks, identity and virtual hardware.
+	VolumesOnly   bool                   `protobuf:"varint,6,opt,name=volumes_only,json=volumesOnly,proto3" json:"volumes_only,omitempty"`
+	StartTime     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -408,11 +414,32 @@ func (x *VMRestore) GetId() string {
 	return ""
 }
 
+func (x *VMRestore) GetVerifying() bool {
+	if x != nil {
+		return x.Verifying
+	}
+	return false
+}
+
+func (x *VMRestore) GetVolumesOnly() bool {
+	if x != nil {
+		return x.VolumesOnly
+	}
+	return false
+}
+
+func (x *VMRestore) GetStartTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartTime
+	}
+	return nil
+}
+
 var File_berth_v1_vm_snapshot_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x03\n" +
+	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x03\n" +
 	"\n" +
 	"VMSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
@@ -445,12 +472,16 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\rspec_revision\x18\x05 \x01(\x04R\fspecRevision\x12#\n" +
 	"\rremoved_disks\x18\x06 \x03(\tR\fremovedDisks\x12)\n" +
 	"\x10removed_networks\x18\a \x03(\tR\x0fremovedNetworks\x12-\n" +
-	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"c\n" +
+	"\arestore\x18F \x01(\v2\x13.berth.v1.VMRestoreR\arestore\"\xf1\x01\n" +
 	"\tVMRestore\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x14\n" +
 	"\x05place\x18\x04 \x01(\tR\x05place\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02idB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\"\n" +
+	"\tverifying\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x05R\tverifying\x12'\n" +
+	"\fvolumes_only\x18\x06 \x01(\bB\x04\xf0\xe0\x18\x05R\vvolumesOnly\x12?\n" +
+	"\n" +
+	"start_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampB\x04\xf0\xe0\x18\x05R\tstartTimeB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_vm_snapshot_proto_rawDescOnce sync.Once
@@ -477,11 +508,12 @@ var file_berth_v1_vm_snapshot_proto_depIdxs = []int32{
 	1, // 1: berth.v1.VMSnapshot.volumes:type_name -> berth.v1.VMSnapshotVolume
 	0, // 2: berth.v1.VMOperation.snapshot:type_name -> berth.v1.VMSnapshot
 	3, // 3: berth.v1.VMOperation.restore:type_name -> berth.v1.VMRestore
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 4: berth.v1.VMRestore.start_time:type_name -> google.protobuf.Timestamp
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_snapshot_proto_init() }
@@ -489,6 +521,7 @@ func file_berth_v1_vm_snapshot_proto_init() {
 	if File_berth_v1_vm_snapshot_proto != nil {
 		return
 	}
+	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

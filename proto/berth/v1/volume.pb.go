@@ -37,6 +37,8 @@ const (
 	Volume_unavailable Volume_Status = 3
 	// Another node has a volume of the same name, which jobs use instead.
 	Volume_conflict Volume_Status = 4
+	// A backup is being restored over the volume's content. Only reads of the API set it.
+	Volume_restoring Volume_Status = 5
 )
 
 // Enum value maps for Volume_Status.
@@ -47,6 +49,7 @@ var (
 		2: "deleting",
 		3: "unavailable",
 		4: "conflict",
+		5: "restoring",
 	}
 	Volume_Status_value = map[string]int32{
 		"ready":       0,
@@ -54,6 +57,7 @@ var (
 		"deleting":    2,
 		"unavailable": 3,
 		"conflict":    4,
+		"restoring":   5,
 	}
 )
 
@@ -1870,7 +1874,7 @@ var File_berth_v1_volume_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa1\x06\n" +
+	"\x15berth/v1/volume.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb0\x06\n" +
 	"\x06Volume\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1893,13 +1897,14 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x05owner\x18\x0f \x01(\tB\x04\xf0\xe0\x18\x03R\x05owner\x12\x18\n" +
 	"\x04mode\x18\x10 \x01(\tB\x04\xf0\xe0\x18\x03R\x04mode\x12\x19\n" +
 	"\aunowned\x18\xac\x02 \x01(\bR\aunowned\x12\"\n" +
-	"\fnamespace_id\x18\xad\x02 \x01(\tR\vnamespaceId\"N\n" +
+	"\fnamespace_id\x18\xad\x02 \x01(\tR\vnamespaceId\"]\n" +
 	"\x06Status\x12\t\n" +
 	"\x05ready\x10\x00\x12\f\n" +
 	"\bcreating\x10\x01\x12\f\n" +
 	"\bdeleting\x10\x02\x12\x0f\n" +
 	"\vunavailable\x10\x03\x12\f\n" +
-	"\bconflict\x10\x04\"T\n" +
+	"\bconflict\x10\x04\x12\r\n" +
+	"\trestoring\x10\x05\"T\n" +
 	"\fVolumeIntent\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x1a\n" +

@@ -64,6 +64,8 @@ const (
 	VolumeOrder_adopt_backups VolumeOrder_Action = 43
 	// Delete the backups that this cluster has in the repositories of the volume's namespace, under any ID of that namespace.
 	VolumeOrder_delete_backups VolumeOrder_Action = 44
+	// Delete the namespace's backups in stored_backups, which are all of one volume or VM.
+	VolumeOrder_delete_stored VolumeOrder_Action = 210
 	// Send the content as chunks.
 	VolumeOrder_send VolumeOrder_Action = 13
 	// Create the volume from the chunks that follow the order.
@@ -110,6 +112,7 @@ var (
 		42:  "verify_repository",
 		43:  "adopt_backups",
 		44:  "delete_backups",
+		210: "delete_stored",
 		13:  "send",
 		14:  "receive",
 		15:  "inspect",
@@ -142,6 +145,7 @@ var (
 		"verify_repository": 42,
 		"adopt_backups":     43,
 		"delete_backups":    44,
+		"delete_stored":     210,
 		"send":              13,
 		"receive":           14,
 		"inspect":           15,
@@ -341,8 +345,9 @@ type VolumeOrder struct {
 	// In the order of vm.snapshot.volumes.
 	Volumes []*VolumeAccess `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// For backup: omit the zeros from a full backup of a disk. Agents below feature level 4 cannot restore that format.
-	Sparse        bool         `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
-	Replication   *MirrorOrder `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
+	Sparse        bool            `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	Replication   *MirrorOrder    `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
+	StoredBackups []*StoredBackup `protobuf:"bytes,210,rep,name=stored_backups,json=storedBackups,proto3" json:"stored_backups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +462,13 @@ func (x *VolumeOrder) GetSparse() bool {
 func (x *VolumeOrder) GetReplication() *MirrorOrder {
 	if x != nil {
 		return x.Replication
+	}
+	return nil
+}
+
+func (x *VolumeOrder) GetStoredBackups() []*StoredBackup {
+	if x != nil {
+		return x.StoredBackups
 	}
 	return nil
 }
@@ -987,7 +999,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xf0\b\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xc4\t\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -1000,10 +1012,11 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x02vm\x18A \x01(\v2\x15.berth.v1.VMOperationR\x02vm\x120\n" +
 	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x12\x16\n" +
 	"\x06sparse\x18C \x01(\bR\x06sparse\x128\n" +
-	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x1aD\n" +
+	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x12>\n" +
+	"\x0estored_backups\x18\xd2\x01 \x03(\v2\x16.berth.v1.StoredBackupR\rstoredBackups\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc1\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x03\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -1031,7 +1044,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\vlist_stored\x10)\x12\x15\n" +
 	"\x11verify_repository\x10*\x12\x11\n" +
 	"\radopt_backups\x10+\x12\x12\n" +
-	"\x0edelete_backups\x10,\x12\b\n" +
+	"\x0edelete_backups\x10,\x12\x12\n" +
+	"\rdelete_stored\x10\xd2\x01\x12\b\n" +
 	"\x04send\x10\r\x12\v\n" +
 	"\areceive\x10\x0e\x12\v\n" +
 	"\ainspect\x10\x0f\x12\x0f\n" +
@@ -1126,9 +1140,9 @@ var file_berth_v1_volume_order_proto_goTypes = []any{
 	(*BackupScope)(nil),         // 18: berth.v1.BackupScope
 	(*VMOperation)(nil),         // 19: berth.v1.VMOperation
 	(*MirrorOrder)(nil),         // 20: berth.v1.MirrorOrder
-	(*VolumeSnapshot)(nil),      // 21: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 22: berth.v1.VolumeBackup
-	(*StoredBackup)(nil),        // 23: berth.v1.StoredBackup
+	(*StoredBackup)(nil),        // 21: berth.v1.StoredBackup
+	(*VolumeSnapshot)(nil),      // 22: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),        // 23: berth.v1.VolumeBackup
 	(*BackupRepository)(nil),    // 24: berth.v1.BackupRepository
 	(*MirrorResult)(nil),        // 25: berth.v1.MirrorResult
 }
@@ -1147,23 +1161,24 @@ var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	19, // 11: berth.v1.VolumeOrder.vm:type_name -> berth.v1.VMOperation
 	2,  // 12: berth.v1.VolumeOrder.volumes:type_name -> berth.v1.VolumeAccess
 	20, // 13: berth.v1.VolumeOrder.replication:type_name -> berth.v1.MirrorOrder
-	12, // 14: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	21, // 15: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
-	5,  // 16: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
-	22, // 17: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	23, // 18: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
-	24, // 19: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
-	21, // 20: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
-	25, // 21: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
-	21, // 22: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
-	17, // 23: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
-	18, // 24: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
-	13, // 25: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	21, // 14: berth.v1.VolumeOrder.stored_backups:type_name -> berth.v1.StoredBackup
+	12, // 15: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	22, // 16: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	5,  // 17: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
+	23, // 18: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	21, // 19: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
+	24, // 20: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
+	22, // 21: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
+	25, // 22: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
+	22, // 23: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 24: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	18, // 25: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
+	13, // 26: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
