@@ -843,8 +843,10 @@ type RegisterJobResponse struct {
 	Version      uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	SpecRevision uint64                 `protobuf:"varint,3,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	// The spec equals the stored one, so only an evaluation was written.
-	Unchanged     bool     `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
-	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Unchanged bool     `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	Warnings  []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The only result of a dry run.
+	Plan          *PlanJobResponse `protobuf:"bytes,140,opt,name=plan,proto3" json:"plan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -910,6 +912,13 @@ func (x *RegisterJobResponse) GetUnchanged() bool {
 func (x *RegisterJobResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *RegisterJobResponse) GetPlan() *PlanJobResponse {
+	if x != nil {
+		return x.Plan
 	}
 	return nil
 }
@@ -1467,7 +1476,9 @@ type ScaleJobRequest struct {
 	// Recorded in the scaling event.
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Write nothing, and return the plan.
+	DryRun        bool `protobuf:"varint,140,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1551,6 +1562,13 @@ func (x *ScaleJobRequest) GetNamespace() string {
 	return ""
 }
 
+func (x *ScaleJobRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 // RevertJobRequest names a version.
 type RevertJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1562,7 +1580,9 @@ type RevertJobRequest struct {
 	// As in RegisterJobRequest.
 	ReplaceDisks bool `protobuf:"varint,20,opt,name=replace_disks,json=replaceDisks,proto3" json:"replace_disks,omitempty"`
 	// Namespace. Empty: "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Write nothing, and return the plan.
+	DryRun        bool `protobuf:"varint,140,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1637,6 +1657,13 @@ func (x *RevertJobRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *RevertJobRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 // DispatchJobRequest supplies the parameters of a job.
@@ -4400,7 +4427,9 @@ type SetNamespaceRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace *Namespace             `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Validate and authorize, but write nothing.
-	DryRun        bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Fail if the namespace exists.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4445,6 +4474,13 @@ func (x *SetNamespaceRequest) GetNamespace() *Namespace {
 func (x *SetNamespaceRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
+	}
+	return false
+}
+
+func (x *SetNamespaceRequest) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
 	}
 	return false
 }
@@ -6449,13 +6485,14 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12&\n" +
 	"\x0frestore_disk_id\x18\x04 \x01(\tR\rrestoreDiskId\x12\x1b\n" +
 	"\x05retry\x18\xc8\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\x05retry\x12#\n" +
-	"\rreplace_disks\x18\x05 \x01(\bR\freplaceDisks\"\xb3\x01\n" +
+	"\rreplace_disks\x18\x05 \x01(\bR\freplaceDisks\"\xe3\x01\n" +
 	"\x13RegisterJobResponse\x12#\n" +
 	"\revaluation_id\x18\x01 \x01(\tR\fevaluationId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12#\n" +
 	"\rspec_revision\x18\x03 \x01(\x04R\fspecRevision\x12\x1c\n" +
 	"\tunchanged\x18\x04 \x01(\bR\tunchanged\x12\x1a\n" +
-	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"E\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12.\n" +
+	"\x04plan\x18\x8c\x01 \x01(\v2\x19.berth.v1.PlanJobResponseR\x04plan\"E\n" +
 	"\x0ePlanJobRequest\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x12\n" +
 	"\x04diff\x18\x02 \x01(\bR\x04diff\"\xc9\x02\n" +
@@ -6500,7 +6537,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\adiscard\x18\x06 \x01(\bR\adiscard\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"6\n" +
 	"\x0fStopJobResponse\x12#\n" +
-	"\revaluation_id\x18\x01 \x01(\tR\fevaluationId\"\xc2\x01\n" +
+	"\revaluation_id\x18\x01 \x01(\tR\fevaluationId\"\xe2\x01\n" +
 	"\x0fScaleJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x14\n" +
@@ -6508,14 +6545,16 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05check\x18\x04 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x05 \x01(\x04R\rcheckRevision\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\xbe\x01\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1e\n" +
+	"\adry_run\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\x06dryRun\"\xde\x01\n" +
 	"\x10RevertJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05check\x18\x03 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x04 \x01(\x04R\rcheckRevision\x12#\n" +
 	"\rreplace_disks\x18\x14 \x01(\bR\freplaceDisks\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\xe9\x01\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1e\n" +
+	"\adry_run\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\x06dryRun\"\xe9\x01\n" +
 	"\x12DispatchJobRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12:\n" +
@@ -6744,10 +6783,12 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x0eNamespaceUsage\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
 	"\x05quota\x18\x02 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\x12#\n" +
-	"\x04used\x18\x03 \x01(\v2\x0f.berth.v1.QuotaR\x04used\"g\n" +
+	"\x04used\x18\x03 \x01(\v2\x0f.berth.v1.QuotaR\x04used\"\x8f\x01\n" +
 	"\x13SetNamespaceRequest\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.berth.v1.NamespaceR\tnamespace\x12\x1d\n" +
-	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\",\n" +
+	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnly\",\n" +
 	"\x16DeleteNamespaceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"Q\n" +
 	"\x17DeleteNamespaceResponse\x126\n" +
@@ -7167,230 +7208,231 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	93,  // 8: berth.v1.JobSummary.health:type_name -> berth.v1.JobHealth
 	89,  // 9: berth.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
 	94,  // 10: berth.v1.RegisterJobRequest.job:type_name -> berth.v1.Job
-	94,  // 11: berth.v1.PlanJobRequest.job:type_name -> berth.v1.Job
-	95,  // 12: berth.v1.PlanJobResponse.groups:type_name -> berth.v1.GroupOutcome
-	10,  // 13: berth.v1.PlanJobResponse.diff:type_name -> berth.v1.FieldDiff
-	92,  // 14: berth.v1.PlanJobResponse.next_scheduled:type_name -> google.protobuf.Timestamp
-	0,   // 15: berth.v1.FieldDiff.kind:type_name -> berth.v1.FieldDiff.Kind
-	94,  // 16: berth.v1.ValidateJobRequest.job:type_name -> berth.v1.Job
-	96,  // 17: berth.v1.ValidateJobResponse.problems:type_name -> berth.v1.Problem
-	87,  // 18: berth.v1.ParseJobRequest.variables:type_name -> berth.v1.ParseJobRequest.VariablesEntry
-	88,  // 19: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
-	89,  // 20: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
-	97,  // 21: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
-	98,  // 22: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
-	89,  // 23: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
-	29,  // 24: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
-	94,  // 25: berth.v1.JobVersion.job:type_name -> berth.v1.Job
-	10,  // 26: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
-	89,  // 27: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
-	94,  // 28: berth.v1.JobStatus.job:type_name -> berth.v1.Job
-	4,   // 29: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
-	99,  // 30: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
-	100, // 31: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
-	92,  // 32: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
-	3,   // 33: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
-	93,  // 34: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
-	98,  // 35: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
-	101, // 36: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
-	89,  // 37: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
-	102, // 38: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
-	89,  // 39: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 40: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
-	103, // 41: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
-	89,  // 42: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
-	104, // 43: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
-	105, // 44: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
-	89,  // 45: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
-	89,  // 46: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
-	99,  // 47: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
-	89,  // 48: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 49: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
-	106, // 50: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
-	89,  // 51: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
-	107, // 52: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
-	107, // 53: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
-	106, // 54: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
-	108, // 55: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
-	62,  // 56: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
-	62,  // 57: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
-	89,  // 58: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
-	109, // 59: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
-	76,  // 60: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
-	89,  // 61: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
-	92,  // 62: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
-	94,  // 63: berth.v1.Event.job:type_name -> berth.v1.Job
-	102, // 64: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
-	103, // 65: berth.v1.Event.node:type_name -> berth.v1.Node
-	99,  // 66: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
-	106, // 67: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
-	110, // 68: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
-	111, // 69: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
-	100, // 70: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
-	112, // 71: berth.v1.Event.variable:type_name -> berth.v1.Variable
-	113, // 72: berth.v1.Event.image:type_name -> berth.v1.Image
-	114, // 73: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	115, // 74: berth.v1.Event.machine:type_name -> berth.v1.Machine
-	116, // 75: berth.v1.Event.resource:type_name -> berth.v1.Resource
-	1,   // 76: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 77: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 78: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 79: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 80: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 81: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 82: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 83: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 84: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 85: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 86: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 87: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 88: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 89: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 90: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 91: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 92: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 93: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 94: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 95: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	117, // 96: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
-	35,  // 97: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	118, // 98: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	119, // 99: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	120, // 100: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	121, // 101: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	122, // 102: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	123, // 103: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
-	124, // 104: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
-	125, // 105: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	126, // 106: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	127, // 107: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	128, // 108: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	129, // 109: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	130, // 110: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	131, // 111: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	132, // 112: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	133, // 113: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	134, // 114: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 115: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 116: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 117: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 118: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 119: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 120: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	135, // 121: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	136, // 122: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 123: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 124: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 125: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	137, // 126: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 127: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 128: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 129: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 130: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 131: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 132: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 133: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 134: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 135: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 136: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	138, // 137: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
-	139, // 138: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
-	140, // 139: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
-	68,  // 140: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
-	70,  // 141: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 142: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	141, // 143: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	142, // 144: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	143, // 145: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 146: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 147: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 148: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 149: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 150: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 151: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 152: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 153: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 154: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 155: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 156: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 157: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 158: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 159: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 160: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 161: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 162: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 163: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 164: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 165: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 166: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 167: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 168: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 169: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 170: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 171: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 172: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 173: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
-	102, // 174: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	144, // 175: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	145, // 176: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	146, // 177: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	121, // 178: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	122, // 179: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	123, // 180: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
-	147, // 181: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
-	148, // 182: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	149, // 183: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	150, // 184: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	151, // 185: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	152, // 186: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	153, // 187: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	154, // 188: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	155, // 189: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	156, // 190: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	157, // 191: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 192: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 193: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	158, // 194: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 195: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 196: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 197: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	159, // 198: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	160, // 199: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 200: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 201: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 202: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	161, // 203: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 204: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 205: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 206: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 207: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 208: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 209: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 210: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 211: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 212: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 213: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	162, // 214: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
-	163, // 215: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
-	164, // 216: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
-	164, // 217: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
-	109, // 218: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	109, // 219: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	165, // 220: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	166, // 221: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	167, // 222: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 223: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 224: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 225: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 226: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 227: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 228: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 229: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	153, // [153:230] is the sub-list for method output_type
-	76,  // [76:153] is the sub-list for method input_type
-	76,  // [76:76] is the sub-list for extension type_name
-	76,  // [76:76] is the sub-list for extension extendee
-	0,   // [0:76] is the sub-list for field type_name
+	9,   // 11: berth.v1.RegisterJobResponse.plan:type_name -> berth.v1.PlanJobResponse
+	94,  // 12: berth.v1.PlanJobRequest.job:type_name -> berth.v1.Job
+	95,  // 13: berth.v1.PlanJobResponse.groups:type_name -> berth.v1.GroupOutcome
+	10,  // 14: berth.v1.PlanJobResponse.diff:type_name -> berth.v1.FieldDiff
+	92,  // 15: berth.v1.PlanJobResponse.next_scheduled:type_name -> google.protobuf.Timestamp
+	0,   // 16: berth.v1.FieldDiff.kind:type_name -> berth.v1.FieldDiff.Kind
+	94,  // 17: berth.v1.ValidateJobRequest.job:type_name -> berth.v1.Job
+	96,  // 18: berth.v1.ValidateJobResponse.problems:type_name -> berth.v1.Problem
+	87,  // 19: berth.v1.ParseJobRequest.variables:type_name -> berth.v1.ParseJobRequest.VariablesEntry
+	88,  // 20: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
+	89,  // 21: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
+	97,  // 22: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
+	98,  // 23: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
+	89,  // 24: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
+	29,  // 25: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
+	94,  // 26: berth.v1.JobVersion.job:type_name -> berth.v1.Job
+	10,  // 27: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
+	89,  // 28: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
+	94,  // 29: berth.v1.JobStatus.job:type_name -> berth.v1.Job
+	4,   // 30: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
+	99,  // 31: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
+	100, // 32: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
+	92,  // 33: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
+	3,   // 34: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
+	93,  // 35: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
+	98,  // 36: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
+	101, // 37: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
+	89,  // 38: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
+	102, // 39: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
+	89,  // 40: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
+	89,  // 41: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
+	103, // 42: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
+	89,  // 43: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
+	104, // 44: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
+	105, // 45: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
+	89,  // 46: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
+	89,  // 47: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
+	99,  // 48: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
+	89,  // 49: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
+	89,  // 50: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
+	106, // 51: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
+	89,  // 52: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
+	107, // 53: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
+	107, // 54: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
+	106, // 55: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
+	108, // 56: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
+	62,  // 57: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
+	62,  // 58: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
+	89,  // 59: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
+	109, // 60: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
+	76,  // 61: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
+	89,  // 62: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
+	92,  // 63: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
+	94,  // 64: berth.v1.Event.job:type_name -> berth.v1.Job
+	102, // 65: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
+	103, // 66: berth.v1.Event.node:type_name -> berth.v1.Node
+	99,  // 67: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
+	106, // 68: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
+	110, // 69: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
+	111, // 70: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
+	100, // 71: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
+	112, // 72: berth.v1.Event.variable:type_name -> berth.v1.Variable
+	113, // 73: berth.v1.Event.image:type_name -> berth.v1.Image
+	114, // 74: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	115, // 75: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	116, // 76: berth.v1.Event.resource:type_name -> berth.v1.Resource
+	1,   // 77: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 78: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 79: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 80: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 81: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 82: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 83: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 84: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 85: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 86: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 87: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 88: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 89: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 90: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 91: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 92: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 93: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 94: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 95: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 96: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	117, // 97: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
+	35,  // 98: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	118, // 99: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	119, // 100: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	120, // 101: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	121, // 102: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	122, // 103: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	123, // 104: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
+	124, // 105: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
+	125, // 106: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	126, // 107: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	127, // 108: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	128, // 109: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	129, // 110: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	130, // 111: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	131, // 112: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	132, // 113: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	133, // 114: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	134, // 115: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 116: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 117: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 118: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 119: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 120: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 121: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	135, // 122: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	136, // 123: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 124: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 125: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 126: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	137, // 127: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 128: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 129: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 130: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 131: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 132: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 133: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 134: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 135: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 136: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 137: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	138, // 138: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	139, // 139: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	140, // 140: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	68,  // 141: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	70,  // 142: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 143: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	141, // 144: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	142, // 145: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	143, // 146: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 147: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 148: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 149: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 150: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 151: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 152: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 153: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 154: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 155: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 156: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 157: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 158: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 159: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 160: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 161: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 162: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 163: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 164: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 165: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 166: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 167: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 168: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 169: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 170: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 171: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 172: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 173: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 174: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
+	102, // 175: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	144, // 176: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	145, // 177: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	146, // 178: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	121, // 179: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	122, // 180: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	123, // 181: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
+	147, // 182: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
+	148, // 183: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	149, // 184: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	150, // 185: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	151, // 186: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	152, // 187: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	153, // 188: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	154, // 189: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	155, // 190: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	156, // 191: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	157, // 192: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 193: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 194: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	158, // 195: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 196: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 197: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 198: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	159, // 199: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	160, // 200: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 201: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 202: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 203: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	161, // 204: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 205: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 206: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 207: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 208: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 209: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 210: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 211: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 212: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 213: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 214: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	162, // 215: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	163, // 216: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	164, // 217: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	164, // 218: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	109, // 219: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	109, // 220: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	165, // 221: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	166, // 222: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	167, // 223: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 224: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 225: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 226: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 227: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 228: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 229: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 230: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	154, // [154:231] is the sub-list for method output_type
+	77,  // [77:154] is the sub-list for method input_type
+	77,  // [77:77] is the sub-list for extension type_name
+	77,  // [77:77] is the sub-list for extension extendee
+	0,   // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }

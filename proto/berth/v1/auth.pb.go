@@ -1205,7 +1205,9 @@ type SetPolicyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Policy *Policy                `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
 	// Validate and authorize, but write nothing.
-	DryRun        bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Fail if the policy exists.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1250,6 +1252,13 @@ func (x *SetPolicyRequest) GetPolicy() *Policy {
 func (x *SetPolicyRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
+	}
+	return false
+}
+
+func (x *SetPolicyRequest) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
 	}
 	return false
 }
@@ -1437,7 +1446,9 @@ type AccessChanged struct {
 	//	*AccessChanged_SetPolicy
 	//	*AccessChanged_DeletePolicy
 	//	*AccessChanged_AllowGroup
-	Change        isAccessChanged_Change `protobuf_oneof:"change"`
+	Change isAccessChanged_Change `protobuf_oneof:"change"`
+	// With set_policy: fail if the policy exists.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1522,6 +1533,13 @@ func (x *AccessChanged) GetAllowGroup() *AllowGroupRequest {
 		}
 	}
 	return nil
+}
+
+func (x *AccessChanged) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
+	}
+	return false
 }
 
 type isAccessChanged_Change interface {
@@ -1864,17 +1882,19 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"\bpolicies\x18\x01 \x03(\v2\x10.berth.v1.PolicyR\bpolicies\"<\n" +
 	"\x10GetPolicyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05stale\x18g \x01(\bR\x05stale\"[\n" +
+	"\x05stale\x18g \x01(\bR\x05stale\"\x83\x01\n" +
 	"\x10SetPolicyRequest\x12(\n" +
 	"\x06policy\x18\x01 \x01(\v2\x10.berth.v1.PolicyR\x06policy\x12\x1d\n" +
-	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\")\n" +
+	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnly\")\n" +
 	"\x13DeletePolicyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x16\n" +
 	"\x14DeletePolicyResponse\"C\n" +
 	"\x11AllowGroupRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\x05group\x18\x02 \x01(\tB\x04\xf0\xe0\x18\x04R\x05group\"\x14\n" +
-	"\x12AllowGroupResponse\"\x94\x02\n" +
+	"\x12AllowGroupResponse\"\xbc\x02\n" +
 	"\rAccessChanged\x124\n" +
 	"\fcreate_token\x18\x01 \x01(\v2\x0f.berth.v1.TokenH\x00R\vcreateToken\x12#\n" +
 	"\frevoke_token\x18\x02 \x01(\tH\x00R\vrevokeToken\x121\n" +
@@ -1882,7 +1902,9 @@ const file_berth_v1_auth_proto_rawDesc = "" +
 	"set_policy\x18\x03 \x01(\v2\x10.berth.v1.PolicyH\x00R\tsetPolicy\x12%\n" +
 	"\rdelete_policy\x18\x04 \x01(\tH\x00R\fdeletePolicy\x12D\n" +
 	"\vallow_group\x18\x05 \x01(\v2\x1b.berth.v1.AllowGroupRequestB\x04\xf0\xe0\x18\x04H\x00R\n" +
-	"allowGroupB\b\n" +
+	"allowGroup\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnlyB\b\n" +
 	"\x06change\"\xa8\x01\n" +
 	"\x15UnconfirmedCredential\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +

@@ -437,7 +437,9 @@ type CaptureImagesRequest struct {
 	// Make the first image a template: it also has the VM's other disks, its size and its firmware.
 	Template bool `protobuf:"varint,90,opt,name=template,proto3" json:"template,omitempty"`
 	// The namespace that owns the images, unless the caller has image-write and they are not private. Empty: "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Fail if an image has one of the names, instead of superseding it.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -537,6 +539,13 @@ func (x *CaptureImagesRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *CaptureImagesRequest) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
+	}
+	return false
 }
 
 type isCaptureImagesRequest_From interface {
@@ -1843,7 +1852,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
-	"\x04size\x18\x04 \x01(\x04R\x04size\"\xb8\x02\n" +
+	"\x04size\x18\x04 \x01(\x04R\x04size\"\xe0\x02\n" +
 	"\x14CaptureImagesRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x124\n" +
@@ -1852,7 +1861,9 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12#\n" +
 	"\rexpire_unused\x18L \x01(\bR\fexpireUnused\x12\x1a\n" +
 	"\btemplate\x18Z \x01(\bR\btemplate\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespaceB\x06\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnlyB\x06\n" +
 	"\x04from\"J\n" +
 	"\rCapturedImage\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12%\n" +

@@ -63,8 +63,10 @@ type Image struct {
 	Template       *ImageTemplate `protobuf:"bytes,90,opt,name=template,proto3" json:"template,omitempty"`
 	CreateRevision uint64         `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64         `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The templates and OVAs that have this image as a disk. It cannot be deleted before them. Set in responses.
+	DiskOf        []string `protobuf:"bytes,140,rep,name=disk_of,json=diskOf,proto3" json:"disk_of,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Image) Reset() {
@@ -228,6 +230,13 @@ func (x *Image) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+func (x *Image) GetDiskOf() []string {
+	if x != nil {
+		return x.DiskOf
+	}
+	return nil
 }
 
 // ImageTemplate holds the defaults for the VMs of the kind vm that are created from an image.
@@ -999,8 +1008,10 @@ type ImageRegistered struct {
 	// ID of the namespace when the upload began.
 	NamespaceId string `protobuf:"bytes,76,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	// The caller's limits on the namespace's images: their size with its container images, and their number.
-	MaxMib        *uint64 `protobuf:"varint,77,opt,name=max_mib,json=maxMib,proto3,oneof" json:"max_mib,omitempty"`
-	MaxCount      *uint32 `protobuf:"varint,78,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
+	MaxMib   *uint64 `protobuf:"varint,77,opt,name=max_mib,json=maxMib,proto3,oneof" json:"max_mib,omitempty"`
+	MaxCount *uint32 `protobuf:"varint,78,opt,name=max_count,json=maxCount,proto3,oneof" json:"max_count,omitempty"`
+	// Fail if the namespace has an image with one of the names.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1068,6 +1079,13 @@ func (x *ImageRegistered) GetMaxCount() uint32 {
 		return *x.MaxCount
 	}
 	return 0
+}
+
+func (x *ImageRegistered) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
+	}
+	return false
 }
 
 // ImageDeleted deletes images with one name.
@@ -1344,7 +1362,7 @@ var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1eberth/v1/image_catalogue.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x97\x05\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1eberth/v1/image_catalogue.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xb1\x05\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -1368,7 +1386,8 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"expireTime\x129\n" +
 	"\btemplate\x18Z \x01(\v2\x17.berth.v1.ImageTemplateB\x04\xf0\xe0\x18\x04R\btemplate\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xb0\x01\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12\x18\n" +
+	"\adisk_of\x18\x8c\x01 \x03(\tR\x06diskOf\"\xb0\x01\n" +
 	"\rImageTemplate\x12\x12\n" +
 	"\x04cpus\x18\x01 \x01(\rR\x04cpus\x12,\n" +
 	"\x12reserved_cpu_milli\x18\x02 \x01(\rR\x10reservedCpuMilli\x12\x1d\n" +
@@ -1428,13 +1447,15 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	"\aprivate\x18K \x01(\bB\x04\xf0\xe0\x18\x04R\aprivate\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"/\n" +
 	"\x13DeleteImageResponse\x12\x18\n" +
-	"\adigests\x18\x01 \x03(\tR\adigests\"\xf6\x01\n" +
+	"\adigests\x18\x01 \x03(\tR\adigests\"\x9e\x02\n" +
 	"\x0fImageRegistered\x12%\n" +
 	"\x05image\x18\x01 \x01(\v2\x0f.berth.v1.ImageR\x05image\x12-\n" +
 	"\x06others\x18K \x03(\v2\x0f.berth.v1.ImageB\x04\xf0\xe0\x18\x04R\x06others\x12'\n" +
 	"\fnamespace_id\x18L \x01(\tB\x04\xf0\xe0\x18\x04R\vnamespaceId\x12\"\n" +
 	"\amax_mib\x18M \x01(\x04B\x04\xf0\xe0\x18\x04H\x00R\x06maxMib\x88\x01\x01\x12&\n" +
-	"\tmax_count\x18N \x01(\rB\x04\xf0\xe0\x18\x04H\x01R\bmaxCount\x88\x01\x01B\n" +
+	"\tmax_count\x18N \x01(\rB\x04\xf0\xe0\x18\x04H\x01R\bmaxCount\x88\x01\x01\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnlyB\n" +
 	"\n" +
 	"\b_max_mibB\f\n" +
 	"\n" +

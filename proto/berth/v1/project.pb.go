@@ -194,7 +194,9 @@ type CreateProjectRequest struct {
 	// Name of the group that owns the project, instead of a user.
 	OwnerGroup string `protobuf:"bytes,6,opt,name=owner_group,json=ownerGroup,proto3" json:"owner_group,omitempty"`
 	// As SetProjectMemberRequest.confirm.
-	Confirm       bool `protobuf:"varint,7,opt,name=confirm,proto3" json:"confirm,omitempty"`
+	Confirm bool `protobuf:"varint,7,opt,name=confirm,proto3" json:"confirm,omitempty"`
+	// Fail if the project exists, instead of completing it.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -274,6 +276,13 @@ func (x *CreateProjectRequest) GetOwnerGroup() string {
 func (x *CreateProjectRequest) GetConfirm() bool {
 	if x != nil {
 		return x.Confirm
+	}
+	return false
+}
+
+func (x *CreateProjectRequest) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
 	}
 	return false
 }
@@ -620,8 +629,10 @@ type SetProjectMemberRequest struct {
 	// Create and invite the user if there is none of this name, or renew an invitation that was not accepted.
 	Invite bool `protobuf:"varint,4,opt,name=invite,proto3" json:"invite,omitempty"`
 	// Add a local user whom another tenant invited, or invite a local user although the cluster has an OIDC provider.
-	Confirm       bool   `protobuf:"varint,5,opt,name=confirm,proto3" json:"confirm,omitempty"`
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Confirm   bool   `protobuf:"varint,5,opt,name=confirm,proto3" json:"confirm,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Fail if the user or group is a member, instead of changing its role.
+	CreateOnly    bool `protobuf:"varint,140,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -696,6 +707,13 @@ func (x *SetProjectMemberRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *SetProjectMemberRequest) GetCreateOnly() bool {
+	if x != nil {
+		return x.CreateOnly
+	}
+	return false
 }
 
 // SetProjectMemberResponse describes the member.
@@ -1064,7 +1082,7 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\anetwork\x18\x01 \x01(\tB\x0e\xea\xe0\x18\n" +
 	"\xd2\x05\anetworkR\anetwork\x12>\n" +
 	"\x0fsecurity_groups\x18\x02 \x03(\tB\x15\xea\xe0\x18\x11\xd2\x05\x0esecurity_groupR\x0esecurityGroups\x12.\n" +
-	"\x06backup\x18\x03 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\"\xe6\x01\n" +
+	"\x06backup\x18\x03 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\"\x8e\x02\n" +
 	"\x14CreateProjectRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x1a\n" +
@@ -1073,7 +1091,9 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x1f\n" +
 	"\vowner_group\x18\x06 \x01(\tR\n" +
 	"ownerGroup\x12\x18\n" +
-	"\aconfirm\x18\a \x01(\bR\aconfirm\"\xcb\x01\n" +
+	"\aconfirm\x18\a \x01(\bR\aconfirm\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnly\"\xcb\x01\n" +
 	"\x15CreateProjectResponse\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.berth.v1.NamespaceR\tnamespace\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\x12+\n" +
@@ -1096,14 +1116,16 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\x19ListProjectMembersRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"O\n" +
 	"\x1aListProjectMembersResponse\x121\n" +
-	"\amembers\x18\x01 \x03(\v2\x17.berth.v1.ProjectMemberR\amembers\"\xad\x01\n" +
+	"\amembers\x18\x01 \x03(\v2\x17.berth.v1.ProjectMemberR\amembers\"\xd5\x01\n" +
 	"\x17SetProjectMemberRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\tR\x05group\x12\x18\n" +
 	"\x04role\x18\x03 \x01(\tB\x04\xf0\xe0\x18\x04R\x04role\x12\x16\n" +
 	"\x06invite\x18\x04 \x01(\bR\x06invite\x12\x18\n" +
 	"\aconfirm\x18\x05 \x01(\bR\aconfirm\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\xa1\x01\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12&\n" +
+	"\vcreate_only\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\n" +
+	"createOnly\"\xa1\x01\n" +
 	"\x18SetProjectMemberResponse\x12/\n" +
 	"\x06member\x18\x01 \x01(\v2\x17.berth.v1.ProjectMemberR\x06member\x128\n" +
 	"\n" +

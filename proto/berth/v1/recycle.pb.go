@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// RetainedDisk is persistent data on a node that no running allocation uses: all disks of an
+// RetainedDisk is an item of the recycle bin: a deleted VM, a deleted volume, all disks of an
 // instance, or one VM disk that was replaced.
 type RetainedDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -57,7 +57,12 @@ type RetainedDisk struct {
 	Volume string `protobuf:"bytes,16,opt,name=volume,proto3" json:"volume,omitempty"`
 	Pool   string `protobuf:"bytes,17,opt,name=pool,proto3" json:"pool,omitempty"`
 	// The Job.namespace_id of the allocation that last used the data.
-	NamespaceId   string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	NamespaceId string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	// Set for a deleted VM: its name, and the names of its volumes. bytes is their total.
+	Vm      string   `protobuf:"bytes,140,opt,name=vm,proto3" json:"vm,omitempty"`
+	Volumes []string `protobuf:"bytes,141,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// When the volume or the VM was deleted.
+	DeleteTime    *timestamppb.Timestamp `protobuf:"bytes,142,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,6 +221,27 @@ func (x *RetainedDisk) GetNamespaceId() string {
 		return x.NamespaceId
 	}
 	return ""
+}
+
+func (x *RetainedDisk) GetVm() string {
+	if x != nil {
+		return x.Vm
+	}
+	return ""
+}
+
+func (x *RetainedDisk) GetVolumes() []string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *RetainedDisk) GetDeleteTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.DeleteTime
+	}
+	return nil
 }
 
 type ListRetainedDisksRequest struct {
@@ -397,7 +423,10 @@ type RestoreRetainedDiskResponse struct {
 	// Evaluation that restarts the instance. Empty if the instance is not running.
 	EvaluationId string `protobuf:"bytes,2,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
 	// Set instead for a deleted volume: its name.
-	Volume        string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
+	Volume string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
+	// Set instead for a deleted VM: its name, and how it differs from the deleted one.
+	Vm            string   `protobuf:"bytes,140,opt,name=vm,proto3" json:"vm,omitempty"`
+	Warnings      []string `protobuf:"bytes,141,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -451,6 +480,20 @@ func (x *RestoreRetainedDiskResponse) GetVolume() string {
 		return x.Volume
 	}
 	return ""
+}
+
+func (x *RestoreRetainedDiskResponse) GetVm() string {
+	if x != nil {
+		return x.Vm
+	}
+	return ""
+}
+
+func (x *RestoreRetainedDiskResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type DeleteRetainedDiskRequest struct {
@@ -690,7 +733,7 @@ var File_berth_v1_recycle_proto protoreflect.FileDescriptor
 
 const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x89\x04\n" +
+	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\x04\n" +
 	"\fRetainedDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -712,7 +755,11 @@ const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\tnode_name\x18\x0f \x01(\tR\bnodeName\x12\x16\n" +
 	"\x06volume\x18\x10 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04pool\x18\x11 \x01(\tR\x04pool\x12\"\n" +
-	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\"Q\n" +
+	"\fnamespace_id\x18\xac\x02 \x01(\tR\vnamespaceId\x12\x0f\n" +
+	"\x02vm\x18\x8c\x01 \x01(\tR\x02vm\x12\x19\n" +
+	"\avolumes\x18\x8d\x01 \x03(\tR\avolumes\x12<\n" +
+	"\vdelete_time\x18\x8e\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"deleteTime\"Q\n" +
 	"\x18ListRetainedDisksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xaf\x01\n" +
@@ -722,11 +769,13 @@ const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\x0einstance_disks\x18\x03 \x03(\v2\x16.berth.v1.RetainedDiskR\rinstanceDisks\"P\n" +
 	"\x1aRestoreRetainedDiskRequest\x12\x17\n" +
 	"\adisk_id\x18\x01 \x01(\tR\x06diskId\x12\x19\n" +
-	"\balloc_id\x18\x02 \x01(\tR\aallocId\"v\n" +
+	"\balloc_id\x18\x02 \x01(\tR\aallocId\"\xa4\x01\n" +
 	"\x1bRestoreRetainedDiskResponse\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\tR\binstance\x12#\n" +
 	"\revaluation_id\x18\x02 \x01(\tR\fevaluationId\x12\x16\n" +
-	"\x06volume\x18\x03 \x01(\tR\x06volume\"4\n" +
+	"\x06volume\x18\x03 \x01(\tR\x06volume\x12\x0f\n" +
+	"\x02vm\x18\x8c\x01 \x01(\tR\x02vm\x12\x1b\n" +
+	"\bwarnings\x18\x8d\x01 \x03(\tR\bwarnings\"4\n" +
 	"\x19DeleteRetainedDiskRequest\x12\x17\n" +
 	"\adisk_id\x18\x01 \x01(\tR\x06diskId\"\x1c\n" +
 	"\x1aDeleteRetainedDiskResponse\".\n" +
@@ -776,22 +825,23 @@ var file_berth_v1_recycle_proto_goTypes = []any{
 var file_berth_v1_recycle_proto_depIdxs = []int32{
 	10, // 0: berth.v1.RetainedDisk.create_time:type_name -> google.protobuf.Timestamp
 	10, // 1: berth.v1.RetainedDisk.expire_time:type_name -> google.protobuf.Timestamp
-	0,  // 2: berth.v1.ListRetainedDisksResponse.disks:type_name -> berth.v1.RetainedDisk
-	0,  // 3: berth.v1.ListRetainedDisksResponse.instance_disks:type_name -> berth.v1.RetainedDisk
-	0,  // 4: berth.v1.RecycleOrder.restore:type_name -> berth.v1.RetainedDisk
-	1,  // 5: berth.v1.RecycleService.ListRetainedDisks:input_type -> berth.v1.ListRetainedDisksRequest
-	3,  // 6: berth.v1.RecycleService.RestoreRetainedDisk:input_type -> berth.v1.RestoreRetainedDiskRequest
-	5,  // 7: berth.v1.RecycleService.DeleteRetainedDisk:input_type -> berth.v1.DeleteRetainedDiskRequest
-	7,  // 8: berth.v1.RecycleService.StartEmpty:input_type -> berth.v1.StartEmptyRequest
-	2,  // 9: berth.v1.RecycleService.ListRetainedDisks:output_type -> berth.v1.ListRetainedDisksResponse
-	4,  // 10: berth.v1.RecycleService.RestoreRetainedDisk:output_type -> berth.v1.RestoreRetainedDiskResponse
-	6,  // 11: berth.v1.RecycleService.DeleteRetainedDisk:output_type -> berth.v1.DeleteRetainedDiskResponse
-	8,  // 12: berth.v1.RecycleService.StartEmpty:output_type -> berth.v1.StartEmptyResponse
-	9,  // [9:13] is the sub-list for method output_type
-	5,  // [5:9] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	10, // 2: berth.v1.RetainedDisk.delete_time:type_name -> google.protobuf.Timestamp
+	0,  // 3: berth.v1.ListRetainedDisksResponse.disks:type_name -> berth.v1.RetainedDisk
+	0,  // 4: berth.v1.ListRetainedDisksResponse.instance_disks:type_name -> berth.v1.RetainedDisk
+	0,  // 5: berth.v1.RecycleOrder.restore:type_name -> berth.v1.RetainedDisk
+	1,  // 6: berth.v1.RecycleService.ListRetainedDisks:input_type -> berth.v1.ListRetainedDisksRequest
+	3,  // 7: berth.v1.RecycleService.RestoreRetainedDisk:input_type -> berth.v1.RestoreRetainedDiskRequest
+	5,  // 8: berth.v1.RecycleService.DeleteRetainedDisk:input_type -> berth.v1.DeleteRetainedDiskRequest
+	7,  // 9: berth.v1.RecycleService.StartEmpty:input_type -> berth.v1.StartEmptyRequest
+	2,  // 10: berth.v1.RecycleService.ListRetainedDisks:output_type -> berth.v1.ListRetainedDisksResponse
+	4,  // 11: berth.v1.RecycleService.RestoreRetainedDisk:output_type -> berth.v1.RestoreRetainedDiskResponse
+	6,  // 12: berth.v1.RecycleService.DeleteRetainedDisk:output_type -> berth.v1.DeleteRetainedDiskResponse
+	8,  // 13: berth.v1.RecycleService.StartEmpty:output_type -> berth.v1.StartEmptyResponse
+	10, // [10:14] is the sub-list for method output_type
+	6,  // [6:10] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_recycle_proto_init() }

@@ -1178,8 +1178,11 @@ type VolumeState struct {
 	Exact bool `protobuf:"varint,61,opt,name=exact,proto3" json:"exact,omitempty"`
 	// Why the content may differ from its source. Only reads of the API set it.
 	ContentWarning string `protobuf:"bytes,62,opt,name=content_warning,json=contentWarning,proto3" json:"content_warning,omitempty"`
-	// Set if nothing enforces the size of a shared volume. Only reads of the API set it.
+	// Set if a shared volume exceeds its size. Only reads of the API set it.
 	SizeWarning string `protobuf:"bytes,95,opt,name=size_warning,json=sizeWarning,proto3" json:"size_warning,omitempty"`
+	// The usage of a shared volume, if the last measurement exceeded its size. While it exceeds the size, it counts
+	// against the quota, and tasks cannot write.
+	OversizeMib uint64 `protobuf:"varint,140,opt,name=oversize_mib,json=oversizeMib,proto3" json:"oversize_mib,omitempty"`
 	// The name before the last rename.
 	FormerName string `protobuf:"bytes,63,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	// Space that is reserved for the temporary copy of a backup.
@@ -1193,10 +1196,11 @@ type VolumeState struct {
 	// The servers chose the node of this local volume, and no allocation has opened it yet. A placement
 	// may move it to the node of its instance.
 	Floating bool `protobuf:"varint,48,opt,name=floating,proto3" json:"floating,omitempty"`
-	// Name and ID of the vm resource that owns the volume. A deletion clears them.
+	// Name and ID of the vm resource that owns the volume. A deletion clears them, but the list of deleted volumes
+	// sets vm for the volumes of a deleted VM.
 	Vm   string `protobuf:"bytes,85,opt,name=vm,proto3" json:"vm,omitempty"`
 	VmId string `protobuf:"bytes,86,opt,name=vm_id,json=vmId,proto3" json:"vm_id,omitempty"`
-	// The deleted vm Resource, encoded, on the first of its volumes. The API omits it.
+	// The deleted vm Resource, encoded, on the first of its volumes or else on a record without a pool. The API omits it.
 	DeletedVm []byte `protobuf:"bytes,90,opt,name=deleted_vm,json=deletedVm,proto3" json:"deleted_vm,omitempty"`
 	// Name and ID of the replication that includes the volume. Such a volume cannot be deleted, renamed or moved.
 	Replication   string `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
@@ -1334,6 +1338,13 @@ func (x *VolumeState) GetSizeWarning() string {
 		return x.SizeWarning
 	}
 	return ""
+}
+
+func (x *VolumeState) GetOversizeMib() uint64 {
+	if x != nil {
+		return x.OversizeMib
+	}
+	return 0
 }
 
 func (x *VolumeState) GetFormerName() string {
@@ -2216,7 +2227,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xd1\r\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xfb\r\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2226,7 +2237,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\x0eblank_in_doubt\x18< \x01(\bB\x04\xf0\xe0\x18\x04R\fblankInDoubt\x12\x1a\n" +
 	"\x05exact\x18= \x01(\bB\x04\xf0\xe0\x18\x04R\x05exact\x12'\n" +
 	"\x0fcontent_warning\x18> \x01(\tR\x0econtentWarning\x12!\n" +
-	"\fsize_warning\x18_ \x01(\tR\vsizeWarning\x12%\n" +
+	"\fsize_warning\x18_ \x01(\tR\vsizeWarning\x12(\n" +
+	"\foversize_mib\x18\x8c\x01 \x01(\x04B\x04\xf0\xe0\x18\x05R\voversizeMib\x12%\n" +
 	"\vformer_name\x18? \x01(\tB\x04\xf0\xe0\x18\x04R\n" +
 	"formerName\x12\x1f\n" +
 	"\bcopy_mib\x18@ \x01(\x04B\x04\xf0\xe0\x18\x04R\acopyMib\x12\x1e\n" +

@@ -1298,7 +1298,9 @@ type RestoreVMRequest struct {
 	// Create the VM stopped.
 	Stopped bool `protobuf:"varint,4,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// Namespace; empty means "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// ID or unique prefix of a deleted VM in the recycle bin. It excludes backup.
+	RecycledId    string `protobuf:"bytes,140,opt,name=recycled_id,json=recycledId,proto3" json:"recycled_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1364,6 +1366,13 @@ func (x *RestoreVMRequest) GetStopped() bool {
 func (x *RestoreVMRequest) GetNamespace() string {
 	if x != nil {
 		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RestoreVMRequest) GetRecycledId() string {
+	if x != nil {
+		return x.RecycledId
 	}
 	return ""
 }
@@ -1838,7 +1847,7 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa8\t\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa8\t\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1981,13 +1990,15 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"consistent\x18\x04 \x01(\bR\n" +
 	"consistent\x12\x18\n" +
 	"\astopped\x18\x05 \x01(\bR\astopped\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\x9f\x01\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xc7\x01\n" +
 	"\x10RestoreVMRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x06backup\x18\x02 \x01(\v2\x13.berth.v1.BackupRefR\x06backup\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x18\n" +
 	"\astopped\x18\x04 \x01(\bR\astopped\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\xf6\x01\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12&\n" +
+	"\vrecycled_id\x18\x8c\x01 \x01(\tB\x04\xf0\xe0\x18\x05R\n" +
+	"recycledId\"\xf6\x01\n" +
 	"\x0fImportVMRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\x04spec\x18\x02 \x01(\v2\f.berth.v1.VMR\x04spec\x12*\n" +
@@ -2130,6 +2141,7 @@ func file_berth_v1_vm_api_proto_init() {
 	}
 	file_berth_v1_backup_proto_init()
 	file_berth_v1_restore_status_proto_init()
+	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_vm_proto_init()
 	file_berth_v1_vm_hardware_proto_init()

@@ -1351,7 +1351,9 @@ type VolumeRef struct {
 	// Backup target. Default: that of the volume's backup block, or "default".
 	Target string `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
 	// Namespace; empty means "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// For RestoreVolume: take the volume away from its deleted VM. Without its root disk, the VM cannot be recovered.
+	Force         bool `protobuf:"varint,140,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1421,6 +1423,76 @@ func (x *VolumeRef) GetNamespace() string {
 	return ""
 }
 
+func (x *VolumeRef) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+// DeleteVolumeFilesRequest names files in a shared volume.
+type DeleteVolumeFilesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Files and directories, relative to the volume's root. Symbolic links are not followed.
+	Paths []string `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`
+	// Namespace; empty means "default".
+	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteVolumeFilesRequest) Reset() {
+	*x = DeleteVolumeFilesRequest{}
+	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteVolumeFilesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteVolumeFilesRequest) ProtoMessage() {}
+
+func (x *DeleteVolumeFilesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteVolumeFilesRequest.ProtoReflect.Descriptor instead.
+func (*DeleteVolumeFilesRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *DeleteVolumeFilesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DeleteVolumeFilesRequest) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *DeleteVolumeFilesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // ListVolumeBackupsResponse lists backups, oldest first.
 type ListVolumeBackupsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1431,7 +1503,7 @@ type ListVolumeBackupsResponse struct {
 
 func (x *ListVolumeBackupsResponse) Reset() {
 	*x = ListVolumeBackupsResponse{}
-	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	mi := &file_berth_v1_volume_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1443,7 +1515,7 @@ func (x *ListVolumeBackupsResponse) String() string {
 func (*ListVolumeBackupsResponse) ProtoMessage() {}
 
 func (x *ListVolumeBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[14]
+	mi := &file_berth_v1_volume_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1456,7 +1528,7 @@ func (x *ListVolumeBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumeBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumeBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ListVolumeBackupsResponse) GetBackups() []*VolumeBackup {
@@ -1481,7 +1553,7 @@ type PoolVolumeChanged struct {
 
 func (x *PoolVolumeChanged) Reset() {
 	*x = PoolVolumeChanged{}
-	mi := &file_berth_v1_volume_proto_msgTypes[15]
+	mi := &file_berth_v1_volume_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1565,7 @@ func (x *PoolVolumeChanged) String() string {
 func (*PoolVolumeChanged) ProtoMessage() {}
 
 func (x *PoolVolumeChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[15]
+	mi := &file_berth_v1_volume_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1578,7 @@ func (x *PoolVolumeChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolVolumeChanged.ProtoReflect.Descriptor instead.
 func (*PoolVolumeChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PoolVolumeChanged) GetVolume() *Volume {
@@ -1548,7 +1620,7 @@ type ListPoolsRequest struct {
 
 func (x *ListPoolsRequest) Reset() {
 	*x = ListPoolsRequest{}
-	mi := &file_berth_v1_volume_proto_msgTypes[16]
+	mi := &file_berth_v1_volume_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1632,7 @@ func (x *ListPoolsRequest) String() string {
 func (*ListPoolsRequest) ProtoMessage() {}
 
 func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[16]
+	mi := &file_berth_v1_volume_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1645,7 @@ func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
 func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListPoolsRequest) GetName() string {
@@ -1593,7 +1665,7 @@ type ListPoolsResponse struct {
 
 func (x *ListPoolsResponse) Reset() {
 	*x = ListPoolsResponse{}
-	mi := &file_berth_v1_volume_proto_msgTypes[17]
+	mi := &file_berth_v1_volume_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1605,7 +1677,7 @@ func (x *ListPoolsResponse) String() string {
 func (*ListPoolsResponse) ProtoMessage() {}
 
 func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[17]
+	mi := &file_berth_v1_volume_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1618,7 +1690,7 @@ func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsResponse.ProtoReflect.Descriptor instead.
 func (*ListPoolsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListPoolsResponse) GetPools() []*PoolUsage {
@@ -1656,7 +1728,7 @@ type PoolUsage struct {
 
 func (x *PoolUsage) Reset() {
 	*x = PoolUsage{}
-	mi := &file_berth_v1_volume_proto_msgTypes[18]
+	mi := &file_berth_v1_volume_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1740,7 @@ func (x *PoolUsage) String() string {
 func (*PoolUsage) ProtoMessage() {}
 
 func (x *PoolUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[18]
+	mi := &file_berth_v1_volume_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1753,7 @@ func (x *PoolUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolUsage.ProtoReflect.Descriptor instead.
 func (*PoolUsage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PoolUsage) GetName() string {
@@ -1773,7 +1845,7 @@ type FormatPoolRequest struct {
 
 func (x *FormatPoolRequest) Reset() {
 	*x = FormatPoolRequest{}
-	mi := &file_berth_v1_volume_proto_msgTypes[19]
+	mi := &file_berth_v1_volume_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +1857,7 @@ func (x *FormatPoolRequest) String() string {
 func (*FormatPoolRequest) ProtoMessage() {}
 
 func (x *FormatPoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[19]
+	mi := &file_berth_v1_volume_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +1870,7 @@ func (x *FormatPoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatPoolRequest.ProtoReflect.Descriptor instead.
 func (*FormatPoolRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FormatPoolRequest) GetName() string {
@@ -1828,7 +1900,7 @@ type FormatPoolResponse struct {
 
 func (x *FormatPoolResponse) Reset() {
 	*x = FormatPoolResponse{}
-	mi := &file_berth_v1_volume_proto_msgTypes[20]
+	mi := &file_berth_v1_volume_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1840,7 +1912,7 @@ func (x *FormatPoolResponse) String() string {
 func (*FormatPoolResponse) ProtoMessage() {}
 
 func (x *FormatPoolResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_proto_msgTypes[20]
+	mi := &file_berth_v1_volume_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1853,7 +1925,7 @@ func (x *FormatPoolResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatPoolResponse.ProtoReflect.Descriptor instead.
 func (*FormatPoolResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_volume_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FormatPoolResponse) GetContent() string {
@@ -1992,12 +2064,17 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\\\n" +
 	"\x14RenameVolumeResponse\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x8a\x01\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa1\x01\n" +
 	"\tVolumeRef\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04item\x18\x02 \x01(\tR\x04item\x12\x1f\n" +
 	"\bnew_name\x18< \x01(\tB\x04\xf0\xe0\x18\x04R\anewName\x12\x16\n" +
 	"\x06target\x18\x03 \x01(\tR\x06target\x12\x1c\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x15\n" +
+	"\x05force\x18\x8c\x01 \x01(\bR\x05force\"h\n" +
+	"\x18DeleteVolumeFilesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\x05paths\x18\x02 \x03(\tB\x04\xf0\xe0\x18\x05R\x05paths\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"M\n" +
 	"\x19ListVolumeBackupsResponse\x120\n" +
 	"\abackups\x18\x01 \x03(\v2\x16.berth.v1.VolumeBackupR\abackups\"\xb3\x01\n" +
@@ -2029,7 +2106,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x04wipe\x18\x02 \x01(\tR\x04wipe\"K\n" +
 	"\x12FormatPoolResponse\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\tR\acontent\x12\x1b\n" +
-	"\tnode_name\x18\x02 \x01(\tR\bnodeName2\xa8\f\n" +
+	"\tnode_name\x18\x02 \x01(\tR\bnodeName2\x9f\r\n" +
 	"\rVolumeService\x12_\n" +
 	"\vListVolumes\x12\x1c.berth.v1.ListVolumesRequest\x1a\x1d.berth.v1.ListVolumesResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/volumes\x12U\n" +
 	"\tGetVolume\x12\x1a.berth.v1.GetVolumeRequest\x1a\x10.berth.v1.Volume\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/volumes/{name}\x12W\n" +
@@ -2040,7 +2117,8 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"FormatPool\x12\x1b.berth.v1.FormatPoolRequest\x1a\x1c.berth.v1.FormatPoolResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/storage-pools/{name}/format\x12^\n" +
 	"\fUpdateVolume\x12\x1d.berth.v1.UpdateVolumeRequest\x1a\x10.berth.v1.Volume\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\x1a\x12/v1/volumes/{name}\x12s\n" +
 	"\fRenameVolume\x12\x1d.berth.v1.RenameVolumeRequest\x1a\x1e.berth.v1.RenameVolumeResponse\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/volumes/{name}/rename\x12]\n" +
-	"\rRestoreVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/restore\x12h\n" +
+	"\rRestoreVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/volumes/{name}/restore\x12u\n" +
+	"\x11DeleteVolumeFiles\x12\".berth.v1.DeleteVolumeFilesRequest\x1a\x10.berth.v1.Volume\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/volumes/{name}/delete-files\x12h\n" +
 	"\x0eSnapshotVolume\x12\x13.berth.v1.VolumeRef\x1a\x18.berth.v1.VolumeSnapshot\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/volumes/{name}/snapshots\x12j\n" +
 	"\x14DeleteVolumeSnapshot\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"+\x82\xd3\xe4\x93\x02%*#/v1/volumes/{name}/snapshots/{item}\x12l\n" +
 	"\fRevertVolume\x12\x13.berth.v1.VolumeRef\x1a\x10.berth.v1.Volume\"5\x82\xd3\xe4\x93\x02/:\x01*\"*/v1/volumes/{name}/snapshots/{item}/revert\x12b\n" +
@@ -2061,7 +2139,7 @@ func file_berth_v1_volume_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_berth_v1_volume_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_berth_v1_volume_proto_goTypes = []any{
 	(Volume_Status)(0),                // 0: berth.v1.Volume.Status
 	(VolumeChanged_Action)(0),         // 1: berth.v1.VolumeChanged.Action
@@ -2079,72 +2157,75 @@ var file_berth_v1_volume_proto_goTypes = []any{
 	(*RenameVolumeRequest)(nil),       // 13: berth.v1.RenameVolumeRequest
 	(*RenameVolumeResponse)(nil),      // 14: berth.v1.RenameVolumeResponse
 	(*VolumeRef)(nil),                 // 15: berth.v1.VolumeRef
-	(*ListVolumeBackupsResponse)(nil), // 16: berth.v1.ListVolumeBackupsResponse
-	(*PoolVolumeChanged)(nil),         // 17: berth.v1.PoolVolumeChanged
-	(*ListPoolsRequest)(nil),          // 18: berth.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),         // 19: berth.v1.ListPoolsResponse
-	(*PoolUsage)(nil),                 // 20: berth.v1.PoolUsage
-	(*FormatPoolRequest)(nil),         // 21: berth.v1.FormatPoolRequest
-	(*FormatPoolResponse)(nil),        // 22: berth.v1.FormatPoolResponse
-	(*timestamppb.Timestamp)(nil),     // 23: google.protobuf.Timestamp
-	(*VolumeSpec)(nil),                // 24: berth.v1.VolumeSpec
-	(*VolumeState)(nil),               // 25: berth.v1.VolumeState
-	(*durationpb.Duration)(nil),       // 26: google.protobuf.Duration
-	(*VolumeBackup)(nil),              // 27: berth.v1.VolumeBackup
-	(*VolumeSnapshot)(nil),            // 28: berth.v1.VolumeSnapshot
+	(*DeleteVolumeFilesRequest)(nil),  // 16: berth.v1.DeleteVolumeFilesRequest
+	(*ListVolumeBackupsResponse)(nil), // 17: berth.v1.ListVolumeBackupsResponse
+	(*PoolVolumeChanged)(nil),         // 18: berth.v1.PoolVolumeChanged
+	(*ListPoolsRequest)(nil),          // 19: berth.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),         // 20: berth.v1.ListPoolsResponse
+	(*PoolUsage)(nil),                 // 21: berth.v1.PoolUsage
+	(*FormatPoolRequest)(nil),         // 22: berth.v1.FormatPoolRequest
+	(*FormatPoolResponse)(nil),        // 23: berth.v1.FormatPoolResponse
+	(*timestamppb.Timestamp)(nil),     // 24: google.protobuf.Timestamp
+	(*VolumeSpec)(nil),                // 25: berth.v1.VolumeSpec
+	(*VolumeState)(nil),               // 26: berth.v1.VolumeState
+	(*durationpb.Duration)(nil),       // 27: google.protobuf.Duration
+	(*VolumeBackup)(nil),              // 28: berth.v1.VolumeBackup
+	(*VolumeSnapshot)(nil),            // 29: berth.v1.VolumeSnapshot
 }
 var file_berth_v1_volume_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Volume.status:type_name -> berth.v1.Volume.Status
-	23, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
+	24, // 1: berth.v1.Volume.create_time:type_name -> google.protobuf.Timestamp
 	4,  // 2: berth.v1.Volume.claims:type_name -> berth.v1.VolumeClaim
 	3,  // 3: berth.v1.Volume.intent:type_name -> berth.v1.VolumeIntent
-	24, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
-	25, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
-	26, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
+	25, // 4: berth.v1.Volume.spec:type_name -> berth.v1.VolumeSpec
+	26, // 5: berth.v1.Volume.state:type_name -> berth.v1.VolumeState
+	27, // 6: berth.v1.ListVolumesRequest.wait:type_name -> google.protobuf.Duration
 	2,  // 7: berth.v1.ListVolumesResponse.volumes:type_name -> berth.v1.Volume
-	26, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
-	24, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	27, // 8: berth.v1.GetVolumeRequest.wait:type_name -> google.protobuf.Duration
+	25, // 9: berth.v1.CreateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
 	1,  // 10: berth.v1.VolumeChanged.action:type_name -> berth.v1.VolumeChanged.Action
 	3,  // 11: berth.v1.VolumeChanged.intent:type_name -> berth.v1.VolumeIntent
-	24, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
-	24, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
+	25, // 12: berth.v1.UpdateVolumeRequest.spec:type_name -> berth.v1.VolumeSpec
+	25, // 13: berth.v1.UpdateVolumeRequest.previous:type_name -> berth.v1.VolumeSpec
 	2,  // 14: berth.v1.RenameVolumeResponse.volume:type_name -> berth.v1.Volume
-	27, // 15: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
+	28, // 15: berth.v1.ListVolumeBackupsResponse.backups:type_name -> berth.v1.VolumeBackup
 	2,  // 16: berth.v1.PoolVolumeChanged.volume:type_name -> berth.v1.Volume
-	17, // 17: berth.v1.PoolVolumeChanged.also:type_name -> berth.v1.PoolVolumeChanged
-	20, // 18: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
+	18, // 17: berth.v1.PoolVolumeChanged.also:type_name -> berth.v1.PoolVolumeChanged
+	21, // 18: berth.v1.ListPoolsResponse.pools:type_name -> berth.v1.PoolUsage
 	5,  // 19: berth.v1.VolumeService.ListVolumes:input_type -> berth.v1.ListVolumesRequest
 	7,  // 20: berth.v1.VolumeService.GetVolume:input_type -> berth.v1.GetVolumeRequest
 	8,  // 21: berth.v1.VolumeService.CreateVolume:input_type -> berth.v1.CreateVolumeRequest
 	9,  // 22: berth.v1.VolumeService.DeleteVolume:input_type -> berth.v1.DeleteVolumeRequest
-	18, // 23: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
-	21, // 24: berth.v1.VolumeService.FormatPool:input_type -> berth.v1.FormatPoolRequest
+	19, // 23: berth.v1.VolumeService.ListPools:input_type -> berth.v1.ListPoolsRequest
+	22, // 24: berth.v1.VolumeService.FormatPool:input_type -> berth.v1.FormatPoolRequest
 	12, // 25: berth.v1.VolumeService.UpdateVolume:input_type -> berth.v1.UpdateVolumeRequest
 	13, // 26: berth.v1.VolumeService.RenameVolume:input_type -> berth.v1.RenameVolumeRequest
 	15, // 27: berth.v1.VolumeService.RestoreVolume:input_type -> berth.v1.VolumeRef
-	15, // 28: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
-	15, // 29: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
-	15, // 30: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
-	15, // 31: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
-	15, // 32: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
-	15, // 33: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
-	6,  // 34: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
-	2,  // 35: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
-	2,  // 36: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
-	10, // 37: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
-	19, // 38: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
-	22, // 39: berth.v1.VolumeService.FormatPool:output_type -> berth.v1.FormatPoolResponse
-	2,  // 40: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
-	14, // 41: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
-	2,  // 42: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
-	28, // 43: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
-	2,  // 44: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
-	2,  // 45: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
-	27, // 46: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
-	16, // 47: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
-	27, // 48: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
-	34, // [34:49] is the sub-list for method output_type
-	19, // [19:34] is the sub-list for method input_type
+	16, // 28: berth.v1.VolumeService.DeleteVolumeFiles:input_type -> berth.v1.DeleteVolumeFilesRequest
+	15, // 29: berth.v1.VolumeService.SnapshotVolume:input_type -> berth.v1.VolumeRef
+	15, // 30: berth.v1.VolumeService.DeleteVolumeSnapshot:input_type -> berth.v1.VolumeRef
+	15, // 31: berth.v1.VolumeService.RevertVolume:input_type -> berth.v1.VolumeRef
+	15, // 32: berth.v1.VolumeService.BackupVolume:input_type -> berth.v1.VolumeRef
+	15, // 33: berth.v1.VolumeService.ListVolumeBackups:input_type -> berth.v1.VolumeRef
+	15, // 34: berth.v1.VolumeService.VerifyVolumeBackup:input_type -> berth.v1.VolumeRef
+	6,  // 35: berth.v1.VolumeService.ListVolumes:output_type -> berth.v1.ListVolumesResponse
+	2,  // 36: berth.v1.VolumeService.GetVolume:output_type -> berth.v1.Volume
+	2,  // 37: berth.v1.VolumeService.CreateVolume:output_type -> berth.v1.Volume
+	10, // 38: berth.v1.VolumeService.DeleteVolume:output_type -> berth.v1.DeleteVolumeResponse
+	20, // 39: berth.v1.VolumeService.ListPools:output_type -> berth.v1.ListPoolsResponse
+	23, // 40: berth.v1.VolumeService.FormatPool:output_type -> berth.v1.FormatPoolResponse
+	2,  // 41: berth.v1.VolumeService.UpdateVolume:output_type -> berth.v1.Volume
+	14, // 42: berth.v1.VolumeService.RenameVolume:output_type -> berth.v1.RenameVolumeResponse
+	2,  // 43: berth.v1.VolumeService.RestoreVolume:output_type -> berth.v1.Volume
+	2,  // 44: berth.v1.VolumeService.DeleteVolumeFiles:output_type -> berth.v1.Volume
+	29, // 45: berth.v1.VolumeService.SnapshotVolume:output_type -> berth.v1.VolumeSnapshot
+	2,  // 46: berth.v1.VolumeService.DeleteVolumeSnapshot:output_type -> berth.v1.Volume
+	2,  // 47: berth.v1.VolumeService.RevertVolume:output_type -> berth.v1.Volume
+	28, // 48: berth.v1.VolumeService.BackupVolume:output_type -> berth.v1.VolumeBackup
+	17, // 49: berth.v1.VolumeService.ListVolumeBackups:output_type -> berth.v1.ListVolumeBackupsResponse
+	28, // 50: berth.v1.VolumeService.VerifyVolumeBackup:output_type -> berth.v1.VolumeBackup
+	35, // [35:51] is the sub-list for method output_type
+	19, // [19:35] is the sub-list for method input_type
 	19, // [19:19] is the sub-list for extension type_name
 	19, // [19:19] is the sub-list for extension extendee
 	0,  // [0:19] is the sub-list for field type_name
@@ -2163,7 +2244,7 @@ func file_berth_v1_volume_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_proto_rawDesc), len(file_berth_v1_volume_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

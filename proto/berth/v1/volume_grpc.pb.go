@@ -28,6 +28,7 @@ const (
 	VolumeService_UpdateVolume_FullMethodName         = "/berth.v1.VolumeService/UpdateVolume"
 	VolumeService_RenameVolume_FullMethodName         = "/berth.v1.VolumeService/RenameVolume"
 	VolumeService_RestoreVolume_FullMethodName        = "/berth.v1.VolumeService/RestoreVolume"
+	VolumeService_DeleteVolumeFiles_FullMethodName    = "/berth.v1.VolumeService/DeleteVolumeFiles"
 	VolumeService_SnapshotVolume_FullMethodName       = "/berth.v1.VolumeService/SnapshotVolume"
 	VolumeService_DeleteVolumeSnapshot_FullMethodName = "/berth.v1.VolumeService/DeleteVolumeSnapshot"
 	VolumeService_RevertVolume_FullMethodName         = "/berth.v1.VolumeService/RevertVolume"
@@ -60,6 +61,8 @@ type VolumeServiceClient interface {
 	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
+	// DeleteVolumeFiles permanently deletes files in a shared volume, even while it is read-only because it exceeds its size.
+	DeleteVolumeFiles(ctx context.Context, in *DeleteVolumeFilesRequest, opts ...grpc.CallOption) (*Volume, error)
 	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile, unless it is shared.
 	SnapshotVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeSnapshot, error)
 	// DeleteVolumeSnapshot deletes a snapshot.
@@ -172,6 +175,16 @@ func (c *volumeServiceClient) RestoreVolume(ctx context.Context, in *VolumeRef, 
 	return out, nil
 }
 
+func (c *volumeServiceClient) DeleteVolumeFiles(ctx context.Context, in *DeleteVolumeFilesRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, VolumeService_DeleteVolumeFiles_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *volumeServiceClient) SnapshotVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeSnapshot, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(VolumeSnapshot)
@@ -256,6 +269,8 @@ type VolumeServiceServer interface {
 	RenameVolume(context.Context, *RenameVolumeRequest) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(context.Context, *VolumeRef) (*Volume, error)
+	// DeleteVolumeFiles permanently deletes files in a shared volume, even while it is read-only because it exceeds its size.
+	DeleteVolumeFiles(context.Context, *DeleteVolumeFilesRequest) (*Volume, error)
 	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile, unless it is shared.
 	SnapshotVolume(context.Context, *VolumeRef) (*VolumeSnapshot, error)
 	// DeleteVolumeSnapshot deletes a snapshot.
@@ -304,6 +319,9 @@ func (UnimplementedVolumeServiceServer) RenameVolume(context.Context, *RenameVol
 }
 func (UnimplementedVolumeServiceServer) RestoreVolume(context.Context, *VolumeRef) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreVolume not implemented")
+}
+func (UnimplementedVolumeServiceServer) DeleteVolumeFiles(context.Context, *DeleteVolumeFilesRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteVolumeFiles not implemented")
 }
 func (UnimplementedVolumeServiceServer) SnapshotVolume(context.Context, *VolumeRef) (*VolumeSnapshot, error) {
 	return nil, status.Error(codes.Unimplemented, "method SnapshotVolume not implemented")
@@ -506,6 +524,24 @@ func _VolumeService_RestoreVolume_Handler(srv interface{}, ctx context.Context, 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _VolumeService_DeleteVolumeFiles_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteVolumeFilesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VolumeServiceServer).DeleteVolumeFiles(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VolumeService_DeleteVolumeFiles_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VolumeServiceServer).DeleteVolumeFiles(ctx, req.(*DeleteVolumeFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _VolumeService_SnapshotVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(VolumeRef)
 	if err := dec(in); err != nil {
@@ -656,6 +692,10 @@ var VolumeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RestoreVolume",
 			Handler:    _VolumeService_RestoreVolume_Handler,
+		},
+		{
+			MethodName: "DeleteVolumeFiles",
+			Handler:    _VolumeService_DeleteVolumeFiles_Handler,
 		},
 		{
 			MethodName: "SnapshotVolume",

@@ -86,6 +86,10 @@ const (
 	// Create a disk from the chunks that follow the order, which hold its unencrypted content in any order.
 	// The last chunk has the offset -1 and UploadVMDiskRequest.checksum.
 	VolumeOrder_upload VolumeOrder_Action = 169
+	// Make the node's mounts of a shared volume read-only, until the volume no longer exceeds its size.
+	VolumeOrder_restrict VolumeOrder_Action = 140
+	// Delete paths in a shared volume.
+	VolumeOrder_delete_files VolumeOrder_Action = 141
 )
 
 // Enum value maps for VolumeOrder_Action.
@@ -122,6 +126,8 @@ var (
 		168: "replicate",
 		167: "format",
 		169: "upload",
+		140: "restrict",
+		141: "delete_files",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":             0,
@@ -155,6 +161,8 @@ var (
 		"replicate":         168,
 		"format":            167,
 		"upload":            169,
+		"restrict":          140,
+		"delete_files":      141,
 	}
 )
 
@@ -348,6 +356,8 @@ type VolumeOrder struct {
 	Sparse        bool            `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
 	Replication   *MirrorOrder    `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
 	StoredBackups []*StoredBackup `protobuf:"bytes,210,rep,name=stored_backups,json=storedBackups,proto3" json:"stored_backups,omitempty"`
+	// For delete_files.
+	Paths         []string `protobuf:"bytes,140,rep,name=paths,proto3" json:"paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -469,6 +479,13 @@ func (x *VolumeOrder) GetReplication() *MirrorOrder {
 func (x *VolumeOrder) GetStoredBackups() []*StoredBackup {
 	if x != nil {
 		return x.StoredBackups
+	}
+	return nil
+}
+
+func (x *VolumeOrder) GetPaths() []string {
+	if x != nil {
+		return x.Paths
 	}
 	return nil
 }
@@ -999,7 +1016,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xc4\t\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xfd\t\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -1013,10 +1030,11 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x12\x16\n" +
 	"\x06sparse\x18C \x01(\bR\x06sparse\x128\n" +
 	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x12>\n" +
-	"\x0estored_backups\x18\xd2\x01 \x03(\v2\x16.berth.v1.StoredBackupR\rstoredBackups\x1aD\n" +
+	"\x0estored_backups\x18\xd2\x01 \x03(\v2\x16.berth.v1.StoredBackupR\rstoredBackups\x12\x15\n" +
+	"\x05paths\x18\x8c\x01 \x03(\tR\x05paths\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf7\x03\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -1054,7 +1072,9 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\toverwrite\x10C\x12\x0e\n" +
 	"\treplicate\x10\xa8\x01\x12\v\n" +
 	"\x06format\x10\xa7\x01\x12\v\n" +
-	"\x06upload\x10\xa9\x01\"\xdd\x05\n" +
+	"\x06upload\x10\xa9\x01\x12\r\n" +
+	"\brestrict\x10\x8c\x01\x12\x11\n" +
+	"\fdelete_files\x10\x8d\x01\"\xdd\x05\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +
