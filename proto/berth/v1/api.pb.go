@@ -4365,8 +4365,10 @@ type NamespaceUsage struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Absent: unlimited.
-	Quota         *Quota `protobuf:"bytes,2,opt,name=quota,proto3" json:"quota,omitempty"`
-	Used          *Quota `protobuf:"bytes,3,opt,name=used,proto3" json:"used,omitempty"`
+	Quota *Quota `protobuf:"bytes,2,opt,name=quota,proto3" json:"quota,omitempty"`
+	Used  *Quota `protobuf:"bytes,3,opt,name=used,proto3" json:"used,omitempty"`
+	// The backup policy of the data that has none of its own. Only GetNamespaceUsage sets it.
+	Backup        *BackupPolicy `protobuf:"bytes,4,opt,name=backup,proto3" json:"backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4418,6 +4420,13 @@ func (x *NamespaceUsage) GetQuota() *Quota {
 func (x *NamespaceUsage) GetUsed() *Quota {
 	if x != nil {
 		return x.Used
+	}
+	return nil
+}
+
+func (x *NamespaceUsage) GetBackup() *BackupPolicy {
+	if x != nil {
+		return x.Backup
 	}
 	return nil
 }
@@ -6408,7 +6417,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6779,11 +6788,12 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"consistent\"D\n" +
 	"\x18GetNamespaceUsageRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05stale\x18g \x01(\bR\x05stale\"z\n" +
+	"\x05stale\x18g \x01(\bR\x05stale\"\xaa\x01\n" +
 	"\x0eNamespaceUsage\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
 	"\x05quota\x18\x02 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\x12#\n" +
-	"\x04used\x18\x03 \x01(\v2\x0f.berth.v1.QuotaR\x04used\"\x8f\x01\n" +
+	"\x04used\x18\x03 \x01(\v2\x0f.berth.v1.QuotaR\x04used\x12.\n" +
+	"\x06backup\x18\x04 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\"\x8f\x01\n" +
 	"\x13SetNamespaceRequest\x121\n" +
 	"\tnamespace\x18\x01 \x01(\v2\x13.berth.v1.NamespaceR\tnamespace\x12\x1d\n" +
 	"\adry_run\x18\x14 \x01(\bB\x04\xf0\xe0\x18\x03R\x06dryRun\x12&\n" +
@@ -6983,14 +6993,15 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\fGetNamespace\x12\x1d.berth.v1.GetNamespaceRequest\x1a\x13.berth.v1.Namespace\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/namespaces/{name}\x12v\n" +
 	"\x11GetNamespaceUsage\x12\".berth.v1.GetNamespaceUsageRequest\x1a\x18.berth.v1.NamespaceUsage\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/namespaces/{name}/usage\x12v\n" +
 	"\fSetNamespace\x12\x1d.berth.v1.SetNamespaceRequest\x1a\x13.berth.v1.Namespace\"2\x82\xd3\xe4\x93\x02,:\tnamespace\x1a\x1f/v1/namespaces/{namespace.name}\x12u\n" +
-	"\x0fDeleteNamespace\x12 .berth.v1.DeleteNamespaceRequest\x1a!.berth.v1.DeleteNamespaceResponse\"\x1d\x82\xd3\xe4\x93\x02\x17*\x15/v1/namespaces/{name}2\xfa\f\n" +
+	"\x0fDeleteNamespace\x12 .berth.v1.DeleteNamespaceRequest\x1a!.berth.v1.DeleteNamespaceResponse\"\x1d\x82\xd3\xe4\x93\x02\x17*\x15/v1/namespaces/{name}2\x97\x0e\n" +
 	"\x0fOperatorService\x12Y\n" +
 	"\aGetRaft\x12\x18.berth.v1.GetRaftRequest\x1a\x19.berth.v1.GetRaftResponse\"\x19\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/operator/raft\x12z\n" +
 	"\x0eRemoveRaftPeer\x12\x1f.berth.v1.RemoveRaftPeerRequest\x1a .berth.v1.RemoveRaftPeerResponse\"%\x82\xd3\xe4\x93\x02\x1f*\x1d/v1/operator/raft/{server_id}\x12\x86\x01\n" +
 	"\x12TransferLeadership\x12#.berth.v1.TransferLeadershipRequest\x1a$.berth.v1.TransferLeadershipResponse\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/operator/raft/transfer\x12g\n" +
 	"\fSaveSnapshot\x12\x1d.berth.v1.SaveSnapshotRequest\x1a\x17.berth.v1.SnapshotChunk\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/operator/snapshot0\x01\x12O\n" +
 	"\x0fRestoreSnapshot\x12\x17.berth.v1.SnapshotChunk\x1a!.berth.v1.RestoreSnapshotResponse(\x01\x12i\n" +
-	"\rBackUpCluster\x12\x1e.berth.v1.BackUpClusterRequest\x1a\x17.berth.v1.ClusterBackup\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/operator/backups\x12}\n" +
+	"\rBackUpCluster\x12\x1e.berth.v1.BackUpClusterRequest\x1a\x17.berth.v1.ClusterBackup\"\x1f\x82\xd3\xe4\x93\x02\x19:\x01*\"\x14/v1/operator/backups\x12\x9a\x01\n" +
+	"\x17RevealClusterPassphrase\x12(.berth.v1.RevealClusterPassphraseRequest\x1a).berth.v1.RevealClusterPassphraseResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/operator/backups/passphrase\x12}\n" +
 	"\x12ListClusterBackups\x12#.berth.v1.ListClusterBackupsRequest\x1a$.berth.v1.ListClusterBackupsResponse\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/operator/backups\x12\x7f\n" +
 	"\x15ListMissingImageFiles\x12&.berth.v1.ListMissingImageFilesRequest\x1a\x14.berth.v1.ImageFiles\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/operator/missing-image-files\x12C\n" +
 	"\x10RestoreImageFile\x12\x17.berth.v1.SnapshotChunk\x1a\x14.berth.v1.ImageFiles(\x01\x12t\n" +
@@ -7027,174 +7038,177 @@ func file_berth_v1_api_proto_rawDescGZIP() []byte {
 var file_berth_v1_api_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_berth_v1_api_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
 var file_berth_v1_api_proto_goTypes = []any{
-	(FieldDiff_Kind)(0),                  // 0: berth.v1.FieldDiff.Kind
-	(*ListJobsRequest)(nil),              // 1: berth.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),             // 2: berth.v1.ListJobsResponse
-	(*JobSummary)(nil),                   // 3: berth.v1.JobSummary
-	(*GroupSummary)(nil),                 // 4: berth.v1.GroupSummary
-	(*GetJobRequest)(nil),                // 5: berth.v1.GetJobRequest
-	(*RegisterJobRequest)(nil),           // 6: berth.v1.RegisterJobRequest
-	(*RegisterJobResponse)(nil),          // 7: berth.v1.RegisterJobResponse
-	(*PlanJobRequest)(nil),               // 8: berth.v1.PlanJobRequest
-	(*PlanJobResponse)(nil),              // 9: berth.v1.PlanJobResponse
-	(*FieldDiff)(nil),                    // 10: berth.v1.FieldDiff
-	(*ValidateJobRequest)(nil),           // 11: berth.v1.ValidateJobRequest
-	(*ValidateJobResponse)(nil),          // 12: berth.v1.ValidateJobResponse
-	(*ParseJobRequest)(nil),              // 13: berth.v1.ParseJobRequest
-	(*StopJobRequest)(nil),               // 14: berth.v1.StopJobRequest
-	(*StopJobResponse)(nil),              // 15: berth.v1.StopJobResponse
-	(*ScaleJobRequest)(nil),              // 16: berth.v1.ScaleJobRequest
-	(*RevertJobRequest)(nil),             // 17: berth.v1.RevertJobRequest
-	(*DispatchJobRequest)(nil),           // 18: berth.v1.DispatchJobRequest
-	(*DispatchJobResponse)(nil),          // 19: berth.v1.DispatchJobResponse
-	(*ForceScheduleRequest)(nil),         // 20: berth.v1.ForceScheduleRequest
-	(*ForceScheduleResponse)(nil),        // 21: berth.v1.ForceScheduleResponse
-	(*ListScalingEventsRequest)(nil),     // 22: berth.v1.ListScalingEventsRequest
-	(*ListScalingEventsResponse)(nil),    // 23: berth.v1.ListScalingEventsResponse
-	(*EvaluateJobRequest)(nil),           // 24: berth.v1.EvaluateJobRequest
-	(*EvaluateJobResponse)(nil),          // 25: berth.v1.EvaluateJobResponse
-	(*ExplainJobRequest)(nil),            // 26: berth.v1.ExplainJobRequest
-	(*GetJobHistoryRequest)(nil),         // 27: berth.v1.GetJobHistoryRequest
-	(*GetJobHistoryResponse)(nil),        // 28: berth.v1.GetJobHistoryResponse
-	(*JobVersion)(nil),                   // 29: berth.v1.JobVersion
-	(*GetJobStatusRequest)(nil),          // 30: berth.v1.GetJobStatusRequest
-	(*JobStatus)(nil),                    // 31: berth.v1.JobStatus
-	(*ListAllocsRequest)(nil),            // 32: berth.v1.ListAllocsRequest
-	(*ListAllocsResponse)(nil),           // 33: berth.v1.ListAllocsResponse
-	(*GetAllocRequest)(nil),              // 34: berth.v1.GetAllocRequest
-	(*SetAllocHealthRequest)(nil),        // 35: berth.v1.SetAllocHealthRequest
-	(*StopAllocRequest)(nil),             // 36: berth.v1.StopAllocRequest
-	(*MigrateAllocRequest)(nil),          // 37: berth.v1.MigrateAllocRequest
-	(*MigrateAllocResponse)(nil),         // 38: berth.v1.MigrateAllocResponse
-	(*StopAllocResponse)(nil),            // 39: berth.v1.StopAllocResponse
-	(*ListNodesRequest)(nil),             // 40: berth.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),            // 41: berth.v1.ListNodesResponse
-	(*GetNodeRequest)(nil),               // 42: berth.v1.GetNodeRequest
-	(*SetNodeEligibilityRequest)(nil),    // 43: berth.v1.SetNodeEligibilityRequest
-	(*SetNodeEligibilityResponse)(nil),   // 44: berth.v1.SetNodeEligibilityResponse
-	(*SetNodeTaintsRequest)(nil),         // 45: berth.v1.SetNodeTaintsRequest
-	(*DrainNodeRequest)(nil),             // 46: berth.v1.DrainNodeRequest
-	(*RemoveNodeRequest)(nil),            // 47: berth.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),           // 48: berth.v1.RemoveNodeResponse
-	(*ListEvaluationsRequest)(nil),       // 49: berth.v1.ListEvaluationsRequest
-	(*ListEvaluationsResponse)(nil),      // 50: berth.v1.ListEvaluationsResponse
-	(*GetEvaluationRequest)(nil),         // 51: berth.v1.GetEvaluationRequest
-	(*ListNamespacesRequest)(nil),        // 52: berth.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),       // 53: berth.v1.ListNamespacesResponse
-	(*GetNamespaceRequest)(nil),          // 54: berth.v1.GetNamespaceRequest
-	(*GetNamespaceUsageRequest)(nil),     // 55: berth.v1.GetNamespaceUsageRequest
-	(*NamespaceUsage)(nil),               // 56: berth.v1.NamespaceUsage
-	(*SetNamespaceRequest)(nil),          // 57: berth.v1.SetNamespaceRequest
-	(*DeleteNamespaceRequest)(nil),       // 58: berth.v1.DeleteNamespaceRequest
-	(*DeleteNamespaceResponse)(nil),      // 59: berth.v1.DeleteNamespaceResponse
-	(*GetRaftRequest)(nil),               // 60: berth.v1.GetRaftRequest
-	(*GetRaftResponse)(nil),              // 61: berth.v1.GetRaftResponse
-	(*RaftPeer)(nil),                     // 62: berth.v1.RaftPeer
-	(*RemoveRaftPeerRequest)(nil),        // 63: berth.v1.RemoveRaftPeerRequest
-	(*RemoveRaftPeerResponse)(nil),       // 64: berth.v1.RemoveRaftPeerResponse
-	(*TransferLeadershipRequest)(nil),    // 65: berth.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil),   // 66: berth.v1.TransferLeadershipResponse
-	(*SaveSnapshotRequest)(nil),          // 67: berth.v1.SaveSnapshotRequest
-	(*SnapshotChunk)(nil),                // 68: berth.v1.SnapshotChunk
-	(*RestoreSnapshotResponse)(nil),      // 69: berth.v1.RestoreSnapshotResponse
-	(*GetSchedulerConfigRequest)(nil),    // 70: berth.v1.GetSchedulerConfigRequest
-	(*SetSchedulerConfigRequest)(nil),    // 71: berth.v1.SetSchedulerConfigRequest
-	(*CollectGarbageRequest)(nil),        // 72: berth.v1.CollectGarbageRequest
-	(*CollectGarbageResponse)(nil),       // 73: berth.v1.CollectGarbageResponse
-	(*GetMembersRequest)(nil),            // 74: berth.v1.GetMembersRequest
-	(*GetMembersResponse)(nil),           // 75: berth.v1.GetMembersResponse
-	(*Member)(nil),                       // 76: berth.v1.Member
-	(*JoinServersRequest)(nil),           // 77: berth.v1.JoinServersRequest
-	(*JoinServersResponse)(nil),          // 78: berth.v1.JoinServersResponse
-	(*LeaveServerRequest)(nil),           // 79: berth.v1.LeaveServerRequest
-	(*LeaveServerResponse)(nil),          // 80: berth.v1.LeaveServerResponse
-	(*GetHealthRequest)(nil),             // 81: berth.v1.GetHealthRequest
-	(*Health)(nil),                       // 82: berth.v1.Health
-	(*GetVersionRequest)(nil),            // 83: berth.v1.GetVersionRequest
-	(*Version)(nil),                      // 84: berth.v1.Version
-	(*StreamEventsRequest)(nil),          // 85: berth.v1.StreamEventsRequest
-	(*Event)(nil),                        // 86: berth.v1.Event
-	nil,                                  // 87: berth.v1.ParseJobRequest.VariablesEntry
-	nil,                                  // 88: berth.v1.DispatchJobRequest.MetaEntry
-	(*durationpb.Duration)(nil),          // 89: google.protobuf.Duration
-	(Job_Type)(0),                        // 90: berth.v1.Job.Type
-	(Job_Status)(0),                      // 91: berth.v1.Job.Status
-	(*timestamppb.Timestamp)(nil),        // 92: google.protobuf.Timestamp
-	(*JobHealth)(nil),                    // 93: berth.v1.JobHealth
-	(*Job)(nil),                          // 94: berth.v1.Job
-	(*GroupOutcome)(nil),                 // 95: berth.v1.GroupOutcome
-	(*Problem)(nil),                      // 96: berth.v1.Problem
-	(*ScalingEvent)(nil),                 // 97: berth.v1.ScalingEvent
-	(*ScalingDecision)(nil),              // 98: berth.v1.ScalingDecision
-	(*Evaluation)(nil),                   // 99: berth.v1.Evaluation
-	(*Deployment)(nil),                   // 100: berth.v1.Deployment
-	(*SizeRecommendation)(nil),           // 101: berth.v1.SizeRecommendation
-	(*Alloc)(nil),                        // 102: berth.v1.Alloc
-	(*Node)(nil),                         // 103: berth.v1.Node
-	(Node_Eligibility)(0),                // 104: berth.v1.Node.Eligibility
-	(*Taint)(nil),                        // 105: berth.v1.Taint
-	(*Namespace)(nil),                    // 106: berth.v1.Namespace
-	(*Quota)(nil),                        // 107: berth.v1.Quota
-	(*NamespaceRemnant)(nil),             // 108: berth.v1.NamespaceRemnant
-	(*SchedulerConfig)(nil),              // 109: berth.v1.SchedulerConfig
-	(*Reservation)(nil),                  // 110: berth.v1.Reservation
-	(*ServiceInstance)(nil),              // 111: berth.v1.ServiceInstance
-	(*Variable)(nil),                     // 112: berth.v1.Variable
-	(*Image)(nil),                        // 113: berth.v1.Image
-	(*Volume)(nil),                       // 114: berth.v1.Volume
-	(*Machine)(nil),                      // 115: berth.v1.Machine
-	(*Resource)(nil),                     // 116: berth.v1.Resource
-	(*PowerAllocRequest)(nil),            // 117: berth.v1.PowerAllocRequest
-	(*RestartAllocRequest)(nil),          // 118: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),           // 119: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                  // 120: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                    // 121: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                  // 122: berth.v1.AttachFrame
-	(*TunnelFrame)(nil),                  // 123: berth.v1.TunnelFrame
-	(*SetGuestLoginRequest)(nil),         // 124: berth.v1.SetGuestLoginRequest
-	(*ControlAllocRequest)(nil),          // 125: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),       // 126: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),         // 127: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),    // 128: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),           // 129: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),   // 130: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),             // 131: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),              // 132: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),          // 133: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),              // 134: berth.v1.ReadFileRequest
-	(*ClearNodeConditionsRequest)(nil),   // 135: berth.v1.ClearNodeConditionsRequest
-	(*ListCrashGroupsRequest)(nil),       // 136: berth.v1.ListCrashGroupsRequest
-	(*GetQueueRequest)(nil),              // 137: berth.v1.GetQueueRequest
-	(*BackUpClusterRequest)(nil),         // 138: berth.v1.BackUpClusterRequest
-	(*ListClusterBackupsRequest)(nil),    // 139: berth.v1.ListClusterBackupsRequest
-	(*ListMissingImageFilesRequest)(nil), // 140: berth.v1.ListMissingImageFilesRequest
-	(*PlanRebalanceRequest)(nil),         // 141: berth.v1.PlanRebalanceRequest
-	(*CheckUpgradeRequest)(nil),          // 142: berth.v1.CheckUpgradeRequest
-	(*GetDiagnosticsRequest)(nil),        // 143: berth.v1.GetDiagnosticsRequest
-	(*RestartAllocResponse)(nil),         // 144: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),          // 145: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                     // 146: berth.v1.LogFrame
-	(*SetGuestLoginResponse)(nil),        // 147: berth.v1.SetGuestLoginResponse
-	(*ControlAllocResponse)(nil),         // 148: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),      // 149: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),                // 150: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),   // 151: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),          // 152: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil),  // 153: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),            // 154: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                     // 155: berth.v1.FileInfo
-	(*DiskUsage)(nil),                    // 156: berth.v1.DiskUsage
-	(*FileChunk)(nil),                    // 157: berth.v1.FileChunk
-	(*NodeUsage)(nil),                    // 158: berth.v1.NodeUsage
-	(*ClearNodeConditionsResponse)(nil),  // 159: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),      // 160: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                        // 161: berth.v1.Queue
-	(*ClusterBackup)(nil),                // 162: berth.v1.ClusterBackup
-	(*ListClusterBackupsResponse)(nil),   // 163: berth.v1.ListClusterBackupsResponse
-	(*ImageFiles)(nil),                   // 164: berth.v1.ImageFiles
-	(*RebalancePlan)(nil),                // 165: berth.v1.RebalancePlan
-	(*UpgradeReport)(nil),                // 166: berth.v1.UpgradeReport
-	(*Diagnostics)(nil),                  // 167: berth.v1.Diagnostics
+	(FieldDiff_Kind)(0),                     // 0: berth.v1.FieldDiff.Kind
+	(*ListJobsRequest)(nil),                 // 1: berth.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),                // 2: berth.v1.ListJobsResponse
+	(*JobSummary)(nil),                      // 3: berth.v1.JobSummary
+	(*GroupSummary)(nil),                    // 4: berth.v1.GroupSummary
+	(*GetJobRequest)(nil),                   // 5: berth.v1.GetJobRequest
+	(*RegisterJobRequest)(nil),              // 6: berth.v1.RegisterJobRequest
+	(*RegisterJobResponse)(nil),             // 7: berth.v1.RegisterJobResponse
+	(*PlanJobRequest)(nil),                  // 8: berth.v1.PlanJobRequest
+	(*PlanJobResponse)(nil),                 // 9: berth.v1.PlanJobResponse
+	(*FieldDiff)(nil),                       // 10: berth.v1.FieldDiff
+	(*ValidateJobRequest)(nil),              // 11: berth.v1.ValidateJobRequest
+	(*ValidateJobResponse)(nil),             // 12: berth.v1.ValidateJobResponse
+	(*ParseJobRequest)(nil),                 // 13: berth.v1.ParseJobRequest
+	(*StopJobRequest)(nil),                  // 14: berth.v1.StopJobRequest
+	(*StopJobResponse)(nil),                 // 15: berth.v1.StopJobResponse
+	(*ScaleJobRequest)(nil),                 // 16: berth.v1.ScaleJobRequest
+	(*RevertJobRequest)(nil),                // 17: berth.v1.RevertJobRequest
+	(*DispatchJobRequest)(nil),              // 18: berth.v1.DispatchJobRequest
+	(*DispatchJobResponse)(nil),             // 19: berth.v1.DispatchJobResponse
+	(*ForceScheduleRequest)(nil),            // 20: berth.v1.ForceScheduleRequest
+	(*ForceScheduleResponse)(nil),           // 21: berth.v1.ForceScheduleResponse
+	(*ListScalingEventsRequest)(nil),        // 22: berth.v1.ListScalingEventsRequest
+	(*ListScalingEventsResponse)(nil),       // 23: berth.v1.ListScalingEventsResponse
+	(*EvaluateJobRequest)(nil),              // 24: berth.v1.EvaluateJobRequest
+	(*EvaluateJobResponse)(nil),             // 25: berth.v1.EvaluateJobResponse
+	(*ExplainJobRequest)(nil),               // 26: berth.v1.ExplainJobRequest
+	(*GetJobHistoryRequest)(nil),            // 27: berth.v1.GetJobHistoryRequest
+	(*GetJobHistoryResponse)(nil),           // 28: berth.v1.GetJobHistoryResponse
+	(*JobVersion)(nil),                      // 29: berth.v1.JobVersion
+	(*GetJobStatusRequest)(nil),             // 30: berth.v1.GetJobStatusRequest
+	(*JobStatus)(nil),                       // 31: berth.v1.JobStatus
+	(*ListAllocsRequest)(nil),               // 32: berth.v1.ListAllocsRequest
+	(*ListAllocsResponse)(nil),              // 33: berth.v1.ListAllocsResponse
+	(*GetAllocRequest)(nil),                 // 34: berth.v1.GetAllocRequest
+	(*SetAllocHealthRequest)(nil),           // 35: berth.v1.SetAllocHealthRequest
+	(*StopAllocRequest)(nil),                // 36: berth.v1.StopAllocRequest
+	(*MigrateAllocRequest)(nil),             // 37: berth.v1.MigrateAllocRequest
+	(*MigrateAllocResponse)(nil),            // 38: berth.v1.MigrateAllocResponse
+	(*StopAllocResponse)(nil),               // 39: berth.v1.StopAllocResponse
+	(*ListNodesRequest)(nil),                // 40: berth.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),               // 41: berth.v1.ListNodesResponse
+	(*GetNodeRequest)(nil),                  // 42: berth.v1.GetNodeRequest
+	(*SetNodeEligibilityRequest)(nil),       // 43: berth.v1.SetNodeEligibilityRequest
+	(*SetNodeEligibilityResponse)(nil),      // 44: berth.v1.SetNodeEligibilityResponse
+	(*SetNodeTaintsRequest)(nil),            // 45: berth.v1.SetNodeTaintsRequest
+	(*DrainNodeRequest)(nil),                // 46: berth.v1.DrainNodeRequest
+	(*RemoveNodeRequest)(nil),               // 47: berth.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),              // 48: berth.v1.RemoveNodeResponse
+	(*ListEvaluationsRequest)(nil),          // 49: berth.v1.ListEvaluationsRequest
+	(*ListEvaluationsResponse)(nil),         // 50: berth.v1.ListEvaluationsResponse
+	(*GetEvaluationRequest)(nil),            // 51: berth.v1.GetEvaluationRequest
+	(*ListNamespacesRequest)(nil),           // 52: berth.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),          // 53: berth.v1.ListNamespacesResponse
+	(*GetNamespaceRequest)(nil),             // 54: berth.v1.GetNamespaceRequest
+	(*GetNamespaceUsageRequest)(nil),        // 55: berth.v1.GetNamespaceUsageRequest
+	(*NamespaceUsage)(nil),                  // 56: berth.v1.NamespaceUsage
+	(*SetNamespaceRequest)(nil),             // 57: berth.v1.SetNamespaceRequest
+	(*DeleteNamespaceRequest)(nil),          // 58: berth.v1.DeleteNamespaceRequest
+	(*DeleteNamespaceResponse)(nil),         // 59: berth.v1.DeleteNamespaceResponse
+	(*GetRaftRequest)(nil),                  // 60: berth.v1.GetRaftRequest
+	(*GetRaftResponse)(nil),                 // 61: berth.v1.GetRaftResponse
+	(*RaftPeer)(nil),                        // 62: berth.v1.RaftPeer
+	(*RemoveRaftPeerRequest)(nil),           // 63: berth.v1.RemoveRaftPeerRequest
+	(*RemoveRaftPeerResponse)(nil),          // 64: berth.v1.RemoveRaftPeerResponse
+	(*TransferLeadershipRequest)(nil),       // 65: berth.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil),      // 66: berth.v1.TransferLeadershipResponse
+	(*SaveSnapshotRequest)(nil),             // 67: berth.v1.SaveSnapshotRequest
+	(*SnapshotChunk)(nil),                   // 68: berth.v1.SnapshotChunk
+	(*RestoreSnapshotResponse)(nil),         // 69: berth.v1.RestoreSnapshotResponse
+	(*GetSchedulerConfigRequest)(nil),       // 70: berth.v1.GetSchedulerConfigRequest
+	(*SetSchedulerConfigRequest)(nil),       // 71: berth.v1.SetSchedulerConfigRequest
+	(*CollectGarbageRequest)(nil),           // 72: berth.v1.CollectGarbageRequest
+	(*CollectGarbageResponse)(nil),          // 73: berth.v1.CollectGarbageResponse
+	(*GetMembersRequest)(nil),               // 74: berth.v1.GetMembersRequest
+	(*GetMembersResponse)(nil),              // 75: berth.v1.GetMembersResponse
+	(*Member)(nil),                          // 76: berth.v1.Member
+	(*JoinServersRequest)(nil),              // 77: berth.v1.JoinServersRequest
+	(*JoinServersResponse)(nil),             // 78: berth.v1.JoinServersResponse
+	(*LeaveServerRequest)(nil),              // 79: berth.v1.LeaveServerRequest
+	(*LeaveServerResponse)(nil),             // 80: berth.v1.LeaveServerResponse
+	(*GetHealthRequest)(nil),                // 81: berth.v1.GetHealthRequest
+	(*Health)(nil),                          // 82: berth.v1.Health
+	(*GetVersionRequest)(nil),               // 83: berth.v1.GetVersionRequest
+	(*Version)(nil),                         // 84: berth.v1.Version
+	(*StreamEventsRequest)(nil),             // 85: berth.v1.StreamEventsRequest
+	(*Event)(nil),                           // 86: berth.v1.Event
+	nil,                                     // 87: berth.v1.ParseJobRequest.VariablesEntry
+	nil,                                     // 88: berth.v1.DispatchJobRequest.MetaEntry
+	(*durationpb.Duration)(nil),             // 89: google.protobuf.Duration
+	(Job_Type)(0),                           // 90: berth.v1.Job.Type
+	(Job_Status)(0),                         // 91: berth.v1.Job.Status
+	(*timestamppb.Timestamp)(nil),           // 92: google.protobuf.Timestamp
+	(*JobHealth)(nil),                       // 93: berth.v1.JobHealth
+	(*Job)(nil),                             // 94: berth.v1.Job
+	(*GroupOutcome)(nil),                    // 95: berth.v1.GroupOutcome
+	(*Problem)(nil),                         // 96: berth.v1.Problem
+	(*ScalingEvent)(nil),                    // 97: berth.v1.ScalingEvent
+	(*ScalingDecision)(nil),                 // 98: berth.v1.ScalingDecision
+	(*Evaluation)(nil),                      // 99: berth.v1.Evaluation
+	(*Deployment)(nil),                      // 100: berth.v1.Deployment
+	(*SizeRecommendation)(nil),              // 101: berth.v1.SizeRecommendation
+	(*Alloc)(nil),                           // 102: berth.v1.Alloc
+	(*Node)(nil),                            // 103: berth.v1.Node
+	(Node_Eligibility)(0),                   // 104: berth.v1.Node.Eligibility
+	(*Taint)(nil),                           // 105: berth.v1.Taint
+	(*Namespace)(nil),                       // 106: berth.v1.Namespace
+	(*Quota)(nil),                           // 107: berth.v1.Quota
+	(*BackupPolicy)(nil),                    // 108: berth.v1.BackupPolicy
+	(*NamespaceRemnant)(nil),                // 109: berth.v1.NamespaceRemnant
+	(*SchedulerConfig)(nil),                 // 110: berth.v1.SchedulerConfig
+	(*Reservation)(nil),                     // 111: berth.v1.Reservation
+	(*ServiceInstance)(nil),                 // 112: berth.v1.ServiceInstance
+	(*Variable)(nil),                        // 113: berth.v1.Variable
+	(*Image)(nil),                           // 114: berth.v1.Image
+	(*Volume)(nil),                          // 115: berth.v1.Volume
+	(*Machine)(nil),                         // 116: berth.v1.Machine
+	(*Resource)(nil),                        // 117: berth.v1.Resource
+	(*PowerAllocRequest)(nil),               // 118: berth.v1.PowerAllocRequest
+	(*RestartAllocRequest)(nil),             // 119: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),              // 120: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                     // 121: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                       // 122: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                     // 123: berth.v1.AttachFrame
+	(*TunnelFrame)(nil),                     // 124: berth.v1.TunnelFrame
+	(*SetGuestLoginRequest)(nil),            // 125: berth.v1.SetGuestLoginRequest
+	(*ControlAllocRequest)(nil),             // 126: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),          // 127: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),            // 128: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),       // 129: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),              // 130: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),      // 131: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),                // 132: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),                 // 133: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),             // 134: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),                 // 135: berth.v1.ReadFileRequest
+	(*ClearNodeConditionsRequest)(nil),      // 136: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),          // 137: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),                 // 138: berth.v1.GetQueueRequest
+	(*BackUpClusterRequest)(nil),            // 139: berth.v1.BackUpClusterRequest
+	(*RevealClusterPassphraseRequest)(nil),  // 140: berth.v1.RevealClusterPassphraseRequest
+	(*ListClusterBackupsRequest)(nil),       // 141: berth.v1.ListClusterBackupsRequest
+	(*ListMissingImageFilesRequest)(nil),    // 142: berth.v1.ListMissingImageFilesRequest
+	(*PlanRebalanceRequest)(nil),            // 143: berth.v1.PlanRebalanceRequest
+	(*CheckUpgradeRequest)(nil),             // 144: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),           // 145: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),            // 146: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),             // 147: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                        // 148: berth.v1.LogFrame
+	(*SetGuestLoginResponse)(nil),           // 149: berth.v1.SetGuestLoginResponse
+	(*ControlAllocResponse)(nil),            // 150: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),         // 151: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                   // 152: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),      // 153: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),             // 154: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil),     // 155: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),               // 156: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                        // 157: berth.v1.FileInfo
+	(*DiskUsage)(nil),                       // 158: berth.v1.DiskUsage
+	(*FileChunk)(nil),                       // 159: berth.v1.FileChunk
+	(*NodeUsage)(nil),                       // 160: berth.v1.NodeUsage
+	(*ClearNodeConditionsResponse)(nil),     // 161: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),         // 162: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                           // 163: berth.v1.Queue
+	(*ClusterBackup)(nil),                   // 164: berth.v1.ClusterBackup
+	(*RevealClusterPassphraseResponse)(nil), // 165: berth.v1.RevealClusterPassphraseResponse
+	(*ListClusterBackupsResponse)(nil),      // 166: berth.v1.ListClusterBackupsResponse
+	(*ImageFiles)(nil),                      // 167: berth.v1.ImageFiles
+	(*RebalancePlan)(nil),                   // 168: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),                   // 169: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                     // 170: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7252,187 +7266,190 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 52: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
 	107, // 53: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
 	107, // 54: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
-	106, // 55: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
-	108, // 56: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
-	62,  // 57: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
-	62,  // 58: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
-	89,  // 59: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
-	109, // 60: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
-	76,  // 61: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
-	89,  // 62: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
-	92,  // 63: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
-	94,  // 64: berth.v1.Event.job:type_name -> berth.v1.Job
-	102, // 65: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
-	103, // 66: berth.v1.Event.node:type_name -> berth.v1.Node
-	99,  // 67: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
-	106, // 68: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
-	110, // 69: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
-	111, // 70: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
-	100, // 71: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
-	112, // 72: berth.v1.Event.variable:type_name -> berth.v1.Variable
-	113, // 73: berth.v1.Event.image:type_name -> berth.v1.Image
-	114, // 74: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	115, // 75: berth.v1.Event.machine:type_name -> berth.v1.Machine
-	116, // 76: berth.v1.Event.resource:type_name -> berth.v1.Resource
-	1,   // 77: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 78: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 79: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 80: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 81: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 82: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 83: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 84: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 85: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 86: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 87: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 88: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 89: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 90: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 91: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 92: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 93: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 94: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 95: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 96: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	117, // 97: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
-	35,  // 98: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	118, // 99: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	119, // 100: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	120, // 101: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	121, // 102: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	122, // 103: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	123, // 104: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
-	124, // 105: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
-	125, // 106: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	126, // 107: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	127, // 108: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	128, // 109: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	129, // 110: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	130, // 111: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	131, // 112: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	132, // 113: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	133, // 114: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	134, // 115: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 116: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 117: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 118: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 119: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 120: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 121: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	135, // 122: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	136, // 123: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 124: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 125: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 126: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	137, // 127: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 128: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 129: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 130: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 131: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 132: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 133: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 134: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 135: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 136: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 137: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	138, // 138: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
-	139, // 139: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
-	140, // 140: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
-	68,  // 141: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
-	70,  // 142: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 143: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	141, // 144: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	142, // 145: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	143, // 146: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 147: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 148: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 149: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 150: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 151: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 152: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 153: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 154: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 155: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 156: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 157: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 158: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 159: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 160: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 161: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 162: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 163: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 164: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 165: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 166: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 167: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 168: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 169: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 170: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 171: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 172: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 173: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 174: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
-	102, // 175: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	144, // 176: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	145, // 177: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	146, // 178: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	121, // 179: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	122, // 180: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	123, // 181: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
-	147, // 182: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
-	148, // 183: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	149, // 184: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	150, // 185: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	151, // 186: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	152, // 187: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	153, // 188: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	154, // 189: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	155, // 190: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	156, // 191: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	157, // 192: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 193: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 194: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	158, // 195: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 196: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 197: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 198: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	159, // 199: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	160, // 200: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 201: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 202: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 203: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	161, // 204: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 205: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 206: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 207: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 208: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 209: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 210: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 211: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 212: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 213: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 214: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	162, // 215: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
-	163, // 216: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
-	164, // 217: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
-	164, // 218: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
-	109, // 219: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	109, // 220: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	165, // 221: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	166, // 222: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	167, // 223: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 224: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 225: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 226: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 227: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 228: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 229: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 230: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	154, // [154:231] is the sub-list for method output_type
-	77,  // [77:154] is the sub-list for method input_type
-	77,  // [77:77] is the sub-list for extension type_name
-	77,  // [77:77] is the sub-list for extension extendee
-	0,   // [0:77] is the sub-list for field type_name
+	108, // 55: berth.v1.NamespaceUsage.backup:type_name -> berth.v1.BackupPolicy
+	106, // 56: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
+	109, // 57: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
+	62,  // 58: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
+	62,  // 59: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
+	89,  // 60: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
+	110, // 61: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
+	76,  // 62: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
+	89,  // 63: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
+	92,  // 64: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
+	94,  // 65: berth.v1.Event.job:type_name -> berth.v1.Job
+	102, // 66: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
+	103, // 67: berth.v1.Event.node:type_name -> berth.v1.Node
+	99,  // 68: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
+	106, // 69: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
+	111, // 70: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
+	112, // 71: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
+	100, // 72: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
+	113, // 73: berth.v1.Event.variable:type_name -> berth.v1.Variable
+	114, // 74: berth.v1.Event.image:type_name -> berth.v1.Image
+	115, // 75: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	116, // 76: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	117, // 77: berth.v1.Event.resource:type_name -> berth.v1.Resource
+	1,   // 78: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 79: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 80: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 81: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 82: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 83: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 84: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 85: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 86: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 87: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 88: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 89: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 90: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 91: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 92: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 93: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 94: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 95: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 96: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 97: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	118, // 98: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
+	35,  // 99: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	119, // 100: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	120, // 101: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	121, // 102: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	122, // 103: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	123, // 104: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	124, // 105: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
+	125, // 106: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
+	126, // 107: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	127, // 108: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	128, // 109: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	129, // 110: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	130, // 111: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	131, // 112: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	132, // 113: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	133, // 114: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	134, // 115: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	135, // 116: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 117: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 118: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 119: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 120: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 121: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 122: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	136, // 123: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	137, // 124: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 125: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 126: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 127: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	138, // 128: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 129: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 130: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 131: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 132: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 133: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 134: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 135: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 136: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 137: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 138: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	139, // 139: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	140, // 140: berth.v1.OperatorService.RevealClusterPassphrase:input_type -> berth.v1.RevealClusterPassphraseRequest
+	141, // 141: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	142, // 142: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	68,  // 143: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	70,  // 144: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 145: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	143, // 146: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	144, // 147: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	145, // 148: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 149: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 150: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 151: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 152: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 153: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 154: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 155: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 156: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 157: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 158: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 159: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 160: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 161: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 162: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 163: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 164: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 165: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 166: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 167: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 168: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 169: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 170: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 171: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 172: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 173: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 174: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 175: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 176: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
+	102, // 177: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	146, // 178: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	147, // 179: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	148, // 180: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	122, // 181: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	123, // 182: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	124, // 183: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
+	149, // 184: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
+	150, // 185: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	151, // 186: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	152, // 187: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	153, // 188: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	154, // 189: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	155, // 190: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	156, // 191: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	157, // 192: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	158, // 193: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	159, // 194: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 195: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 196: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	160, // 197: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 198: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 199: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	103, // 200: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	161, // 201: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	162, // 202: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 203: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 204: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 205: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	163, // 206: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 207: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 208: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 209: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 210: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 211: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 212: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 213: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 214: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 215: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 216: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	164, // 217: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	165, // 218: berth.v1.OperatorService.RevealClusterPassphrase:output_type -> berth.v1.RevealClusterPassphraseResponse
+	166, // 219: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	167, // 220: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	167, // 221: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	110, // 222: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	110, // 223: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	168, // 224: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	169, // 225: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	170, // 226: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 227: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 228: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 229: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 230: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 231: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 232: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 233: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	156, // [156:234] is the sub-list for method output_type
+	78,  // [78:156] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }
@@ -7461,6 +7478,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_scaling_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_storage_proto_init()
 	file_berth_v1_tunnel_proto_init()
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()

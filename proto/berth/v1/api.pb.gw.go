@@ -2582,6 +2582,33 @@ func local_request_OperatorService_BackUpCluster_0(ctx context.Context, marshale
 	return msg, metadata, err
 }
 
+func request_OperatorService_RevealClusterPassphrase_0(ctx context.Context, marshaler runtime.Marshaler, client OperatorServiceClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+	var (
+		protoReq RevealClusterPassphraseRequest
+		metadata runtime.ServerMetadata
+	)
+	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	if req.Body != nil {
+		_, _ = io.Copy(io.Discard, req.Body)
+	}
+	msg, err := client.RevealClusterPassphrase(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	return msg, metadata, err
+}
+
+func local_request_OperatorService_RevealClusterPassphrase_0(ctx context.Context, marshaler runtime.Marshaler, server OperatorServiceServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+	var (
+		protoReq RevealClusterPassphraseRequest
+		metadata runtime.ServerMetadata
+	)
+	if err := marshaler.NewDecoder(req.Body).Decode(&protoReq); err != nil && !errors.Is(err, io.EOF) {
+		return nil, metadata, status.Errorf(codes.InvalidArgument, "%v", err)
+	}
+	msg, err := server.RevealClusterPassphrase(ctx, &protoReq)
+	return msg, metadata, err
+}
+
 func request_OperatorService_ListClusterBackups_0(ctx context.Context, marshaler runtime.Marshaler, client OperatorServiceClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
 		protoReq ListClusterBackupsRequest
@@ -4153,6 +4180,26 @@ func RegisterOperatorServiceHandlerServer(ctx context.Context, mux *runtime.Serv
 			return
 		}
 		forward_OperatorService_BackUpCluster_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
+	mux.Handle(http.MethodPost, pattern_OperatorService_RevealClusterPassphrase_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		var stream runtime.ServerTransportStream
+		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/berth.v1.OperatorService/RevealClusterPassphrase", runtime.WithHTTPPathPattern("/v1/operator/backups/passphrase"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := local_request_OperatorService_RevealClusterPassphrase_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_OperatorService_RevealClusterPassphrase_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodGet, pattern_OperatorService_ListClusterBackups_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -5788,6 +5835,23 @@ func RegisterOperatorServiceHandlerClient(ctx context.Context, mux *runtime.Serv
 		}
 		forward_OperatorService_BackUpCluster_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
+	mux.Handle(http.MethodPost, pattern_OperatorService_RevealClusterPassphrase_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+		ctx, cancel := context.WithCancel(req.Context())
+		defer cancel()
+		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/berth.v1.OperatorService/RevealClusterPassphrase", runtime.WithHTTPPathPattern("/v1/operator/backups/passphrase"))
+		if err != nil {
+			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		resp, md, err := request_OperatorService_RevealClusterPassphrase_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
+		if err != nil {
+			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
+			return
+		}
+		forward_OperatorService_RevealClusterPassphrase_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+	})
 	mux.Handle(http.MethodGet, pattern_OperatorService_ListClusterBackups_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
@@ -5928,35 +5992,37 @@ func RegisterOperatorServiceHandlerClient(ctx context.Context, mux *runtime.Serv
 }
 
 var (
-	pattern_OperatorService_GetRaft_0               = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "raft"}, ""))
-	pattern_OperatorService_RemoveRaftPeer_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "operator", "raft", "server_id"}, ""))
-	pattern_OperatorService_TransferLeadership_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2, 2, 3}, []string{"v1", "operator", "raft", "transfer"}, ""))
-	pattern_OperatorService_SaveSnapshot_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "snapshot"}, ""))
-	pattern_OperatorService_BackUpCluster_0         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "backups"}, ""))
-	pattern_OperatorService_ListClusterBackups_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "backups"}, ""))
-	pattern_OperatorService_ListMissingImageFiles_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "missing-image-files"}, ""))
-	pattern_OperatorService_GetSchedulerConfig_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "scheduler"}, ""))
-	pattern_OperatorService_SetSchedulerConfig_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "scheduler"}, ""))
-	pattern_OperatorService_PlanRebalance_0         = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "rebalance"}, ""))
-	pattern_OperatorService_CheckUpgrade_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "upgrade"}, ""))
-	pattern_OperatorService_GetDiagnostics_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "diagnostics"}, ""))
-	pattern_OperatorService_CollectGarbage_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "system", "gc"}, ""))
+	pattern_OperatorService_GetRaft_0                 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "raft"}, ""))
+	pattern_OperatorService_RemoveRaftPeer_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "operator", "raft", "server_id"}, ""))
+	pattern_OperatorService_TransferLeadership_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2, 2, 3}, []string{"v1", "operator", "raft", "transfer"}, ""))
+	pattern_OperatorService_SaveSnapshot_0            = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "snapshot"}, ""))
+	pattern_OperatorService_BackUpCluster_0           = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "backups"}, ""))
+	pattern_OperatorService_RevealClusterPassphrase_0 = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2, 2, 3}, []string{"v1", "operator", "backups", "passphrase"}, ""))
+	pattern_OperatorService_ListClusterBackups_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "backups"}, ""))
+	pattern_OperatorService_ListMissingImageFiles_0   = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "missing-image-files"}, ""))
+	pattern_OperatorService_GetSchedulerConfig_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "scheduler"}, ""))
+	pattern_OperatorService_SetSchedulerConfig_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "scheduler"}, ""))
+	pattern_OperatorService_PlanRebalance_0           = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "rebalance"}, ""))
+	pattern_OperatorService_CheckUpgrade_0            = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "upgrade"}, ""))
+	pattern_OperatorService_GetDiagnostics_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "operator", "diagnostics"}, ""))
+	pattern_OperatorService_CollectGarbage_0          = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 2, 2}, []string{"v1", "system", "gc"}, ""))
 )
 
 var (
-	forward_OperatorService_GetRaft_0               = runtime.ForwardResponseMessage
-	forward_OperatorService_RemoveRaftPeer_0        = runtime.ForwardResponseMessage
-	forward_OperatorService_TransferLeadership_0    = runtime.ForwardResponseMessage
-	forward_OperatorService_SaveSnapshot_0          = runtime.ForwardResponseStream
-	forward_OperatorService_BackUpCluster_0         = runtime.ForwardResponseMessage
-	forward_OperatorService_ListClusterBackups_0    = runtime.ForwardResponseMessage
-	forward_OperatorService_ListMissingImageFiles_0 = runtime.ForwardResponseMessage
-	forward_OperatorService_GetSchedulerConfig_0    = runtime.ForwardResponseMessage
-	forward_OperatorService_SetSchedulerConfig_0    = runtime.ForwardResponseMessage
-	forward_OperatorService_PlanRebalance_0         = runtime.ForwardResponseMessage
-	forward_OperatorService_CheckUpgrade_0          = runtime.ForwardResponseMessage
-	forward_OperatorService_GetDiagnostics_0        = runtime.ForwardResponseMessage
-	forward_OperatorService_CollectGarbage_0        = runtime.ForwardResponseMessage
+	forward_OperatorService_GetRaft_0                 = runtime.ForwardResponseMessage
+	forward_OperatorService_RemoveRaftPeer_0          = runtime.ForwardResponseMessage
+	forward_OperatorService_TransferLeadership_0      = runtime.ForwardResponseMessage
+	forward_OperatorService_SaveSnapshot_0            = runtime.ForwardResponseStream
+	forward_OperatorService_BackUpCluster_0           = runtime.ForwardResponseMessage
+	forward_OperatorService_RevealClusterPassphrase_0 = runtime.ForwardResponseMessage
+	forward_OperatorService_ListClusterBackups_0      = runtime.ForwardResponseMessage
+	forward_OperatorService_ListMissingImageFiles_0   = runtime.ForwardResponseMessage
+	forward_OperatorService_GetSchedulerConfig_0      = runtime.ForwardResponseMessage
+	forward_OperatorService_SetSchedulerConfig_0      = runtime.ForwardResponseMessage
+	forward_OperatorService_PlanRebalance_0           = runtime.ForwardResponseMessage
+	forward_OperatorService_CheckUpgrade_0            = runtime.ForwardResponseMessage
+	forward_OperatorService_GetDiagnostics_0          = runtime.ForwardResponseMessage
+	forward_OperatorService_CollectGarbage_0          = runtime.ForwardResponseMessage
 )
 
 // RegisterStatusServiceHandlerFromEndpoint is same as RegisterStatusServiceHandler but

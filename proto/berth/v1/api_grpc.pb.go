@@ -2608,21 +2608,22 @@ var NamespaceService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	OperatorService_GetRaft_FullMethodName               = "/berth.v1.OperatorService/GetRaft"
-	OperatorService_RemoveRaftPeer_FullMethodName        = "/berth.v1.OperatorService/RemoveRaftPeer"
-	OperatorService_TransferLeadership_FullMethodName    = "/berth.v1.OperatorService/TransferLeadership"
-	OperatorService_SaveSnapshot_FullMethodName          = "/berth.v1.OperatorService/SaveSnapshot"
-	OperatorService_RestoreSnapshot_FullMethodName       = "/berth.v1.OperatorService/RestoreSnapshot"
-	OperatorService_BackUpCluster_FullMethodName         = "/berth.v1.OperatorService/BackUpCluster"
-	OperatorService_ListClusterBackups_FullMethodName    = "/berth.v1.OperatorService/ListClusterBackups"
-	OperatorService_ListMissingImageFiles_FullMethodName = "/berth.v1.OperatorService/ListMissingImageFiles"
-	OperatorService_RestoreImageFile_FullMethodName      = "/berth.v1.OperatorService/RestoreImageFile"
-	OperatorService_GetSchedulerConfig_FullMethodName    = "/berth.v1.OperatorService/GetSchedulerConfig"
-	OperatorService_SetSchedulerConfig_FullMethodName    = "/berth.v1.OperatorService/SetSchedulerConfig"
-	OperatorService_PlanRebalance_FullMethodName         = "/berth.v1.OperatorService/PlanRebalance"
-	OperatorService_CheckUpgrade_FullMethodName          = "/berth.v1.OperatorService/CheckUpgrade"
-	OperatorService_GetDiagnostics_FullMethodName        = "/berth.v1.OperatorService/GetDiagnostics"
-	OperatorService_CollectGarbage_FullMethodName        = "/berth.v1.OperatorService/CollectGarbage"
+	OperatorService_GetRaft_FullMethodName                 = "/berth.v1.OperatorService/GetRaft"
+	OperatorService_RemoveRaftPeer_FullMethodName          = "/berth.v1.OperatorService/RemoveRaftPeer"
+	OperatorService_TransferLeadership_FullMethodName      = "/berth.v1.OperatorService/TransferLeadership"
+	OperatorService_SaveSnapshot_FullMethodName            = "/berth.v1.OperatorService/SaveSnapshot"
+	OperatorService_RestoreSnapshot_FullMethodName         = "/berth.v1.OperatorService/RestoreSnapshot"
+	OperatorService_BackUpCluster_FullMethodName           = "/berth.v1.OperatorService/BackUpCluster"
+	OperatorService_RevealClusterPassphrase_FullMethodName = "/berth.v1.OperatorService/RevealClusterPassphrase"
+	OperatorService_ListClusterBackups_FullMethodName      = "/berth.v1.OperatorService/ListClusterBackups"
+	OperatorService_ListMissingImageFiles_FullMethodName   = "/berth.v1.OperatorService/ListMissingImageFiles"
+	OperatorService_RestoreImageFile_FullMethodName        = "/berth.v1.OperatorService/RestoreImageFile"
+	OperatorService_GetSchedulerConfig_FullMethodName      = "/berth.v1.OperatorService/GetSchedulerConfig"
+	OperatorService_SetSchedulerConfig_FullMethodName      = "/berth.v1.OperatorService/SetSchedulerConfig"
+	OperatorService_PlanRebalance_FullMethodName           = "/berth.v1.OperatorService/PlanRebalance"
+	OperatorService_CheckUpgrade_FullMethodName            = "/berth.v1.OperatorService/CheckUpgrade"
+	OperatorService_GetDiagnostics_FullMethodName          = "/berth.v1.OperatorService/GetDiagnostics"
+	OperatorService_CollectGarbage_FullMethodName          = "/berth.v1.OperatorService/CollectGarbage"
 )
 
 // OperatorServiceClient is the client API for OperatorService service.
@@ -2643,6 +2644,9 @@ type OperatorServiceClient interface {
 	RestoreSnapshot(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SnapshotChunk, RestoreSnapshotResponse], error)
 	// BackUpCluster creates a backup as the cluster_backup resource specifies, outside its schedule.
 	BackUpCluster(ctx context.Context, in *BackUpClusterRequest, opts ...grpc.CallOption) (*ClusterBackup, error)
+	// RevealClusterPassphrase returns the passphrase that the servers have generated for the cluster backups,
+	// and records that a copy exists outside the cluster. It never returns one that an admin has set.
+	RevealClusterPassphrase(ctx context.Context, in *RevealClusterPassphraseRequest, opts ...grpc.CallOption) (*RevealClusterPassphraseResponse, error)
 	// ListClusterBackups lists the backups at the target of the cluster_backup resource.
 	ListClusterBackups(ctx context.Context, in *ListClusterBackupsRequest, opts ...grpc.CallOption) (*ListClusterBackupsResponse, error)
 	// ListMissingImageFiles lists the files of VM and container images that no reachable server has.
@@ -2737,6 +2741,16 @@ func (c *operatorServiceClient) BackUpCluster(ctx context.Context, in *BackUpClu
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClusterBackup)
 	err := c.cc.Invoke(ctx, OperatorService_BackUpCluster_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorServiceClient) RevealClusterPassphrase(ctx context.Context, in *RevealClusterPassphraseRequest, opts ...grpc.CallOption) (*RevealClusterPassphraseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevealClusterPassphraseResponse)
+	err := c.cc.Invoke(ctx, OperatorService_RevealClusterPassphrase_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -2854,6 +2868,9 @@ type OperatorServiceServer interface {
 	RestoreSnapshot(grpc.ClientStreamingServer[SnapshotChunk, RestoreSnapshotResponse]) error
 	// BackUpCluster creates a backup as the cluster_backup resource specifies, outside its schedule.
 	BackUpCluster(context.Context, *BackUpClusterRequest) (*ClusterBackup, error)
+	// RevealClusterPassphrase returns the passphrase that the servers have generated for the cluster backups,
+	// and records that a copy exists outside the cluster. It never returns one that an admin has set.
+	RevealClusterPassphrase(context.Context, *RevealClusterPassphraseRequest) (*RevealClusterPassphraseResponse, error)
 	// ListClusterBackups lists the backups at the target of the cluster_backup resource.
 	ListClusterBackups(context.Context, *ListClusterBackupsRequest) (*ListClusterBackupsResponse, error)
 	// ListMissingImageFiles lists the files of VM and container images that no reachable server has.
@@ -2899,6 +2916,9 @@ func (UnimplementedOperatorServiceServer) RestoreSnapshot(grpc.ClientStreamingSe
 }
 func (UnimplementedOperatorServiceServer) BackUpCluster(context.Context, *BackUpClusterRequest) (*ClusterBackup, error) {
 	return nil, status.Error(codes.Unimplemented, "method BackUpCluster not implemented")
+}
+func (UnimplementedOperatorServiceServer) RevealClusterPassphrase(context.Context, *RevealClusterPassphraseRequest) (*RevealClusterPassphraseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevealClusterPassphrase not implemented")
 }
 func (UnimplementedOperatorServiceServer) ListClusterBackups(context.Context, *ListClusterBackupsRequest) (*ListClusterBackupsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListClusterBackups not implemented")
@@ -3034,6 +3054,24 @@ func _OperatorService_BackUpCluster_Handler(srv interface{}, ctx context.Context
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(OperatorServiceServer).BackUpCluster(ctx, req.(*BackUpClusterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _OperatorService_RevealClusterPassphrase_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevealClusterPassphraseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServiceServer).RevealClusterPassphrase(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: OperatorService_RevealClusterPassphrase_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServiceServer).RevealClusterPassphrase(ctx, req.(*RevealClusterPassphraseRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -3211,6 +3249,10 @@ var OperatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BackUpCluster",
 			Handler:    _OperatorService_BackUpCluster_Handler,
+		},
+		{
+			MethodName: "RevealClusterPassphrase",
+			Handler:    _OperatorService_RevealClusterPassphrase_Handler,
 		},
 		{
 			MethodName: "ListClusterBackups",

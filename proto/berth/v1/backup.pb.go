@@ -763,6 +763,8 @@ type Backup struct {
 	RetentionDeferred bool `protobuf:"varint,72,opt,name=retention_deferred,json=retentionDeferred,proto3" json:"retention_deferred,omitempty"`
 	// The ID that the VM derives from its volumes, if they were restored from a backup with vm_id.
 	ReportedVmId string `protobuf:"bytes,73,opt,name=reported_vm_id,json=reportedVmId,proto3" json:"reported_vm_id,omitempty"`
+	// The backup was made under the namespace's policy, which deletes no others.
+	Inherited bool `protobuf:"varint,230,opt,name=inherited,proto3" json:"inherited,omitempty"`
 	// Name of the backup_target. Empty for a backup in a node's agent.backups. Set by ListBackups.
 	Target        string `protobuf:"bytes,210,opt,name=target,proto3" json:"target,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -965,6 +967,13 @@ func (x *Backup) GetReportedVmId() string {
 		return x.ReportedVmId
 	}
 	return ""
+}
+
+func (x *Backup) GetInherited() bool {
+	if x != nil {
+		return x.Inherited
+	}
+	return false
 }
 
 func (x *Backup) GetTarget() string {
@@ -1514,7 +1523,9 @@ type BackupOrder struct {
 	Volumes  []*BackupDisk `protobuf:"bytes,70,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	Resource *Resource     `protobuf:"bytes,72,opt,name=resource,proto3" json:"resource,omitempty"`
 	// The policy that thins the backups. Its keep is replaced by the request's.
-	Policy        *BackupPolicy `protobuf:"bytes,73,opt,name=policy,proto3" json:"policy,omitempty"`
+	Policy *BackupPolicy `protobuf:"bytes,73,opt,name=policy,proto3" json:"policy,omitempty"`
+	// As Backup.inherited.
+	Inherited     bool `protobuf:"varint,230,opt,name=inherited,proto3" json:"inherited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1591,6 +1602,13 @@ func (x *BackupOrder) GetPolicy() *BackupPolicy {
 	return nil
 }
 
+func (x *BackupOrder) GetInherited() bool {
+	if x != nil {
+		return x.Inherited
+	}
+	return false
+}
+
 // RestoreBackupVolumesRequest selects disks of a backup, and names the volumes to create in its namespace.
 type RestoreBackupVolumesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1600,7 +1618,7 @@ type RestoreBackupVolumesRequest struct {
 	// Name of a new volume for the UEFI variables and TPM state. None is created if it is empty, or if the
 	// backup has neither.
 	StateVolume string `protobuf:"bytes,3,opt,name=state_volume,json=stateVolume,proto3" json:"state_volume,omitempty"`
-	// Default: each disk's original pool if the namespace can use it, or else "local".
+	// Default: each disk's original pool if the namespace can use it, or else the default pool.
 	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
 	// Name or ID of the node for volumes in local pools. Default: that with the most space.
 	Node string `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
@@ -1877,7 +1895,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12%\n" +
-	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\x8e\x06\n" +
+	"\x0eskip_snapshots\x18\a \x01(\bR\rskipSnapshots\"\xad\x06\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1905,7 +1923,8 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\bresource\x18F \x01(\v2\x12.berth.v1.ResourceR\bresource\x12#\n" +
 	"\romitted_disks\x18G \x03(\tR\fomittedDisks\x12-\n" +
 	"\x12retention_deferred\x18H \x01(\bR\x11retentionDeferred\x12$\n" +
-	"\x0ereported_vm_id\x18I \x01(\tR\freportedVmId\x12\x17\n" +
+	"\x0ereported_vm_id\x18I \x01(\tR\freportedVmId\x12\x1d\n" +
+	"\tinherited\x18\xe6\x01 \x01(\bR\tinherited\x12\x17\n" +
 	"\x06target\x18\xd2\x01 \x01(\tR\x06target\"\xcb\x02\n" +
 	"\rVMBackupScope\x12G\n" +
 	"\n" +
@@ -1956,14 +1975,15 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x14CancelRestoreRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\x90\x02\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xaf\x02\n" +
 	"\vBackupOrder\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.berth.v1.BackupAllocRequestR\arequest\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x1f\n" +
 	"\x03job\x18\x03 \x01(\v2\r.berth.v1.JobR\x03job\x12.\n" +
 	"\avolumes\x18F \x03(\v2\x14.berth.v1.BackupDiskR\avolumes\x12.\n" +
 	"\bresource\x18H \x01(\v2\x12.berth.v1.ResourceR\bresource\x12.\n" +
-	"\x06policy\x18I \x01(\v2\x16.berth.v1.BackupPolicyR\x06policy\"\xc1\x02\n" +
+	"\x06policy\x18I \x01(\v2\x16.berth.v1.BackupPolicyR\x06policy\x12\x1d\n" +
+	"\tinherited\x18\xe6\x01 \x01(\bR\tinherited\"\xc1\x02\n" +
 	"\x1bRestoreBackupVolumesRequest\x12+\n" +
 	"\x06backup\x18\x01 \x01(\v2\x13.berth.v1.BackupRefR\x06backup\x12L\n" +
 	"\avolumes\x18\x02 \x03(\v22.berth.v1.RestoreBackupVolumesRequest.VolumesEntryR\avolumes\x12!\n" +

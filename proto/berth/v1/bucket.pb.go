@@ -34,7 +34,9 @@ type Bucket struct {
 	// ID of a bucket of this name that has no resource, to take it over. It needs the capability cluster-write.
 	Adopt string `protobuf:"bytes,3,opt,name=adopt,proto3" json:"adopt,omitempty"`
 	// Raise it to replace the bucket's keys. The previous keys stop working immediately.
-	KeyVersion    uint32 `protobuf:"varint,4,opt,name=key_version,json=keyVersion,proto3" json:"key_version,omitempty"`
+	KeyVersion uint32 `protobuf:"varint,4,opt,name=key_version,json=keyVersion,proto3" json:"key_version,omitempty"`
+	// The objects need no backup, or you copy them yourself. Berth does not back up buckets, and reports the others in berth health.
+	NoBackup      bool `protobuf:"varint,5,opt,name=no_backup,json=noBackup,proto3" json:"no_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -95,6 +97,13 @@ func (x *Bucket) GetKeyVersion() uint32 {
 		return x.KeyVersion
 	}
 	return 0
+}
+
+func (x *Bucket) GetNoBackup() bool {
+	if x != nil {
+		return x.NoBackup
+	}
+	return false
 }
 
 // BucketStatus is the state of a bucket.
@@ -192,14 +201,15 @@ var File_berth_v1_bucket_proto protoreflect.FileDescriptor
 
 const file_berth_v1_bucket_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/bucket.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x99\x01\n" +
+	"\x15berth/v1/bucket.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xbc\x01\n" +
 	"\x06Bucket\x123\n" +
 	"\tquota_mib\x18\x01 \x01(\x04B\x16\xea\xe0\x18\x12\n" +
 	"\x05quota\x10\x01 \x01H\x80\x80\x80\x80\x80 R\bquotaMib\x12#\n" +
 	"\rforce_destroy\x18\x02 \x01(\bR\fforceDestroy\x12\x14\n" +
 	"\x05adopt\x18\x03 \x01(\tR\x05adopt\x12\x1f\n" +
 	"\vkey_version\x18\x04 \x01(\rR\n" +
-	"keyVersion\"\xa8\x01\n" +
+	"keyVersion\x12!\n" +
+	"\tno_backup\x18\x05 \x01(\bB\x04\xf0\xe0\x18\x05R\bnoBackup\"\xa8\x01\n" +
 	"\fBucketStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acreated\x18\x02 \x01(\bR\acreated\x12\x1a\n" +

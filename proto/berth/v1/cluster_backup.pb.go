@@ -29,7 +29,7 @@ type ClusterBackupPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of a backup_target resource. The servers must be able to reach its location.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Omit it to take the passphrase from the write-only variable "@cluster-backup". Otherwise a variable,
+	// Omit it to take the passphrase from the write-only variable "@cluster-backup", or a generated one without that. Otherwise a variable,
 	// as "NAMESPACE/NAME", with the item "passphrase". That is unsafe: operators and the jobs of that
 	// namespace can read it, and with it all secrets in the backups.
 	Credentials string `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
@@ -314,6 +314,88 @@ func (*BackUpClusterRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{3}
 }
 
+// RevealClusterPassphraseRequest is empty.
+type RevealClusterPassphraseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevealClusterPassphraseRequest) Reset() {
+	*x = RevealClusterPassphraseRequest{}
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevealClusterPassphraseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevealClusterPassphraseRequest) ProtoMessage() {}
+
+func (x *RevealClusterPassphraseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevealClusterPassphraseRequest.ProtoReflect.Descriptor instead.
+func (*RevealClusterPassphraseRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{4}
+}
+
+// RevealClusterPassphraseResponse holds the secret that opens the cluster backups.
+type RevealClusterPassphraseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Passphrase    string                 `protobuf:"bytes,1,opt,name=passphrase,proto3" json:"passphrase,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevealClusterPassphraseResponse) Reset() {
+	*x = RevealClusterPassphraseResponse{}
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevealClusterPassphraseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevealClusterPassphraseResponse) ProtoMessage() {}
+
+func (x *RevealClusterPassphraseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevealClusterPassphraseResponse.ProtoReflect.Descriptor instead.
+func (*RevealClusterPassphraseResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RevealClusterPassphraseResponse) GetPassphrase() string {
+	if x != nil {
+		return x.Passphrase
+	}
+	return ""
+}
+
 // ListClusterBackupsRequest is empty.
 type ListClusterBackupsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -323,7 +405,7 @@ type ListClusterBackupsRequest struct {
 
 func (x *ListClusterBackupsRequest) Reset() {
 	*x = ListClusterBackupsRequest{}
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[4]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -335,7 +417,7 @@ func (x *ListClusterBackupsRequest) String() string {
 func (*ListClusterBackupsRequest) ProtoMessage() {}
 
 func (x *ListClusterBackupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[4]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -348,7 +430,7 @@ func (x *ListClusterBackupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClusterBackupsRequest.ProtoReflect.Descriptor instead.
 func (*ListClusterBackupsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{6}
 }
 
 // ListClusterBackupsResponse lists the backups of all clusters at the target, oldest first.
@@ -361,7 +443,7 @@ type ListClusterBackupsResponse struct {
 
 func (x *ListClusterBackupsResponse) Reset() {
 	*x = ListClusterBackupsResponse{}
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[5]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -373,7 +455,7 @@ func (x *ListClusterBackupsResponse) String() string {
 func (*ListClusterBackupsResponse) ProtoMessage() {}
 
 func (x *ListClusterBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[5]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -386,7 +468,7 @@ func (x *ListClusterBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClusterBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListClusterBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListClusterBackupsResponse) GetBackups() []*ClusterBackup {
@@ -405,7 +487,7 @@ type ListMissingImageFilesRequest struct {
 
 func (x *ListMissingImageFilesRequest) Reset() {
 	*x = ListMissingImageFilesRequest{}
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[6]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +499,7 @@ func (x *ListMissingImageFilesRequest) String() string {
 func (*ListMissingImageFilesRequest) ProtoMessage() {}
 
 func (x *ListMissingImageFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[6]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +512,7 @@ func (x *ListMissingImageFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMissingImageFilesRequest.ProtoReflect.Descriptor instead.
 func (*ListMissingImageFilesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{8}
 }
 
 // ImageFiles names files of the image store.
@@ -444,7 +526,7 @@ type ImageFiles struct {
 
 func (x *ImageFiles) Reset() {
 	*x = ImageFiles{}
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[7]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +538,7 @@ func (x *ImageFiles) String() string {
 func (*ImageFiles) ProtoMessage() {}
 
 func (x *ImageFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_cluster_backup_proto_msgTypes[7]
+	mi := &file_berth_v1_cluster_backup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +551,7 @@ func (x *ImageFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageFiles.ProtoReflect.Descriptor instead.
 func (*ImageFiles) Descriptor() ([]byte, []int) {
-	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_cluster_backup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ImageFiles) GetDigests() []string {
@@ -508,7 +590,12 @@ const file_berth_v1_cluster_backup_proto_rawDesc = "" +
 	"\x04size\x18\x06 \x01(\x04R\x04size\x12.\n" +
 	"\x13missing_image_files\x18\a \x01(\rR\x11missingImageFiles\x12\x18\n" +
 	"\adamaged\x18\b \x01(\bR\adamaged\"\x16\n" +
-	"\x14BackUpClusterRequest\"\x1b\n" +
+	"\x14BackUpClusterRequest\" \n" +
+	"\x1eRevealClusterPassphraseRequest\"A\n" +
+	"\x1fRevealClusterPassphraseResponse\x12\x1e\n" +
+	"\n" +
+	"passphrase\x18\x01 \x01(\tR\n" +
+	"passphrase\"\x1b\n" +
 	"\x19ListClusterBackupsRequest\"O\n" +
 	"\x1aListClusterBackupsResponse\x121\n" +
 	"\abackups\x18\x01 \x03(\v2\x17.berth.v1.ClusterBackupR\abackups\"\x1e\n" +
@@ -529,29 +616,31 @@ func file_berth_v1_cluster_backup_proto_rawDescGZIP() []byte {
 	return file_berth_v1_cluster_backup_proto_rawDescData
 }
 
-var file_berth_v1_cluster_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_cluster_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_berth_v1_cluster_backup_proto_goTypes = []any{
-	(*ClusterBackupPolicy)(nil),          // 0: berth.v1.ClusterBackupPolicy
-	(*ClusterBackupStatus)(nil),          // 1: berth.v1.ClusterBackupStatus
-	(*ClusterBackup)(nil),                // 2: berth.v1.ClusterBackup
-	(*BackUpClusterRequest)(nil),         // 3: berth.v1.BackUpClusterRequest
-	(*ListClusterBackupsRequest)(nil),    // 4: berth.v1.ListClusterBackupsRequest
-	(*ListClusterBackupsResponse)(nil),   // 5: berth.v1.ListClusterBackupsResponse
-	(*ListMissingImageFilesRequest)(nil), // 6: berth.v1.ListMissingImageFilesRequest
-	(*ImageFiles)(nil),                   // 7: berth.v1.ImageFiles
-	(*timestamppb.Timestamp)(nil),        // 8: google.protobuf.Timestamp
+	(*ClusterBackupPolicy)(nil),             // 0: berth.v1.ClusterBackupPolicy
+	(*ClusterBackupStatus)(nil),             // 1: berth.v1.ClusterBackupStatus
+	(*ClusterBackup)(nil),                   // 2: berth.v1.ClusterBackup
+	(*BackUpClusterRequest)(nil),            // 3: berth.v1.BackUpClusterRequest
+	(*RevealClusterPassphraseRequest)(nil),  // 4: berth.v1.RevealClusterPassphraseRequest
+	(*RevealClusterPassphraseResponse)(nil), // 5: berth.v1.RevealClusterPassphraseResponse
+	(*ListClusterBackupsRequest)(nil),       // 6: berth.v1.ListClusterBackupsRequest
+	(*ListClusterBackupsResponse)(nil),      // 7: berth.v1.ListClusterBackupsResponse
+	(*ListMissingImageFilesRequest)(nil),    // 8: berth.v1.ListMissingImageFilesRequest
+	(*ImageFiles)(nil),                      // 9: berth.v1.ImageFiles
+	(*timestamppb.Timestamp)(nil),           // 10: google.protobuf.Timestamp
 }
 var file_berth_v1_cluster_backup_proto_depIdxs = []int32{
-	2, // 0: berth.v1.ClusterBackupStatus.last_backup:type_name -> berth.v1.ClusterBackup
-	8, // 1: berth.v1.ClusterBackupStatus.due_time:type_name -> google.protobuf.Timestamp
-	8, // 2: berth.v1.ClusterBackupStatus.verify_time:type_name -> google.protobuf.Timestamp
-	8, // 3: berth.v1.ClusterBackup.time:type_name -> google.protobuf.Timestamp
-	2, // 4: berth.v1.ListClusterBackupsResponse.backups:type_name -> berth.v1.ClusterBackup
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: berth.v1.ClusterBackupStatus.last_backup:type_name -> berth.v1.ClusterBackup
+	10, // 1: berth.v1.ClusterBackupStatus.due_time:type_name -> google.protobuf.Timestamp
+	10, // 2: berth.v1.ClusterBackupStatus.verify_time:type_name -> google.protobuf.Timestamp
+	10, // 3: berth.v1.ClusterBackup.time:type_name -> google.protobuf.Timestamp
+	2,  // 4: berth.v1.ListClusterBackupsResponse.backups:type_name -> berth.v1.ClusterBackup
+	5,  // [5:5] is the sub-list for method output_type
+	5,  // [5:5] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_cluster_backup_proto_init() }
@@ -566,7 +655,7 @@ func file_berth_v1_cluster_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_cluster_backup_proto_rawDesc), len(file_berth_v1_cluster_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

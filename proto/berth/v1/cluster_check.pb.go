@@ -88,7 +88,9 @@ type ClusterCheck struct {
 	// Only the nodes with these names; at most 1000. Empty: all hosts that pool selects.
 	Nodes []string `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// Only nodes of this pool. Empty: all pools.
-	Pool          string `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	Pool string `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// Judge only the hosts, as a maintenance does: a backup target that works from no host is skipped.
+	HostsOnly     bool `protobuf:"varint,3,opt,name=hosts_only,json=hostsOnly,proto3" json:"hosts_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -135,6 +137,13 @@ func (x *ClusterCheck) GetPool() string {
 		return x.Pool
 	}
 	return ""
+}
+
+func (x *ClusterCheck) GetHostsOnly() bool {
+	if x != nil {
+		return x.HostsOnly
+	}
+	return false
 }
 
 // ClusterCheckStatus is the report of a check. It contains no credentials.
@@ -411,10 +420,12 @@ var File_berth_v1_cluster_check_proto protoreflect.FileDescriptor
 
 const file_berth_v1_cluster_check_proto_rawDesc = "" +
 	"\n" +
-	"\x1cberth/v1/cluster_check.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"W\n" +
+	"\x1cberth/v1/cluster_check.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"|\n" +
 	"\fClusterCheck\x12!\n" +
 	"\x05nodes\x18\x01 \x03(\tB\v\xea\xe0\x18\a\xd2\x05\x04nodeR\x05nodes\x12$\n" +
-	"\x04pool\x18\x02 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\x04pool\"\x8e\x02\n" +
+	"\x04pool\x18\x02 \x01(\tB\x10\xea\xe0\x18\f\xd2\x05\tnode_poolR\x04pool\x12#\n" +
+	"\n" +
+	"hosts_only\x18\x03 \x01(\bB\x04\xf0\xe0\x18\x05R\thostsOnly\"\x8e\x02\n" +
 	"\x12ClusterCheckStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +

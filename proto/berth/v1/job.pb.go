@@ -1777,7 +1777,7 @@ type Group struct {
 	GangPreset string `protobuf:"bytes,71,opt,name=gang_preset,json=gangPreset,proto3" json:"gang_preset,omitempty"`
 	// Signal and grace period before preemption, a drain deadline or max_run_time.
 	Checkpoint *Checkpoint `protobuf:"bytes,72,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	// Backups of the disks of the group's VMs. A volume has its own backup block.
+	// Backups of the group's VMs with their disks. An empty block opts out. Default: in a service, the namespace's policy.
 	Backup *BackupPolicy `protobuf:"bytes,90,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Number of standby instances that the autoscaler has chosen. Absent: scaling.standby.
 	StandbyCount *uint32 `protobuf:"varint,91,opt,name=standby_count,json=standbyCount,proto3,oneof" json:"standby_count,omitempty"`

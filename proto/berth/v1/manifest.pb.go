@@ -499,7 +499,7 @@ type VolumeManifest struct {
 	Owner string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Permissions of a new volume, in octal. Default: "0777", or "0700" with an owner.
 	Mode string `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
-	// Storage pool of a volume with a size. Default: "local". A change moves the volume.
+	// Storage pool of a volume with a size. Default: the default pool, or else "local". A change moves the volume.
 	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
 	// A volume can grow, but not shrink. Default: the size of the initial content.
 	SizeMib uint64 `protobuf:"varint,5,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`

@@ -36,7 +36,7 @@ type ProjectTemplate struct {
 	Network *TenantNetwork `protobuf:"bytes,3,opt,name=network,proto3" json:"network,omitempty"`
 	// The security group "default".
 	SecurityGroup *SecurityGroup `protobuf:"bytes,4,opt,name=security_group,json=securityGroup,proto3" json:"security_group,omitempty"`
-	// Backup policy of the VMs and volumes that have none of their own.
+	// Backup policy of the projects whose workload_defaults have none. A change applies to existing projects.
 	Backup *BackupPolicy `protobuf:"bytes,5,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Parts that projects do not get.
 	Omit          []string `protobuf:"bytes,6,rep,name=omit,proto3" json:"omit,omitempty"`
@@ -123,10 +123,12 @@ type WorkloadDefaults struct {
 	Network string `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
 	// Security groups of the workloads that join the network by default.
 	SecurityGroups []string `protobuf:"bytes,2,rep,name=security_groups,json=securityGroups,proto3" json:"security_groups,omitempty"`
-	// Backup policy of the VMs and volumes that have none of their own.
-	Backup        *BackupPolicy `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Backup policy of all VMs and volumes that have none of their own. An empty block opts out. Default: in a project, its template's.
+	Backup *BackupPolicy `protobuf:"bytes,3,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Delete the backups of a vm resource this long after its deletion; at least 1h. Default: keep them.
+	KeepDeletedVmBackups *durationpb.Duration `protobuf:"bytes,4,opt,name=keep_deleted_vm_backups,json=keepDeletedVmBackups,proto3" json:"keep_deleted_vm_backups,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *WorkloadDefaults) Reset() {
@@ -180,6 +182,59 @@ func (x *WorkloadDefaults) GetBackup() *BackupPolicy {
 	return nil
 }
 
+func (x *WorkloadDefaults) GetKeepDeletedVmBackups() *durationpb.Duration {
+	if x != nil {
+		return x.KeepDeletedVmBackups
+	}
+	return nil
+}
+
+// WorkloadDefaultsStatus is the status of a workload_defaults resource.
+type WorkloadDefaultsStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the leader first found backups of a deleted VM, by "TARGET/" and StoredBackup.name.
+	DeletedVms    map[string]*timestamppb.Timestamp `protobuf:"bytes,1,rep,name=deleted_vms,json=deletedVms,proto3" json:"deleted_vms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadDefaultsStatus) Reset() {
+	*x = WorkloadDefaultsStatus{}
+	mi := &file_berth_v1_project_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadDefaultsStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadDefaultsStatus) ProtoMessage() {}
+
+func (x *WorkloadDefaultsStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_project_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadDefaultsStatus.ProtoReflect.Descriptor instead.
+func (*WorkloadDefaultsStatus) Descriptor() ([]byte, []int) {
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *WorkloadDefaultsStatus) GetDeletedVms() map[string]*timestamppb.Timestamp {
+	if x != nil {
+		return x.DeletedVms
+	}
+	return nil
+}
+
 // CreateProjectRequest describes a project.
 type CreateProjectRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -203,7 +258,7 @@ type CreateProjectRequest struct {
 
 func (x *CreateProjectRequest) Reset() {
 	*x = CreateProjectRequest{}
-	mi := &file_berth_v1_project_proto_msgTypes[2]
+	mi := &file_berth_v1_project_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -215,7 +270,7 @@ func (x *CreateProjectRequest) String() string {
 func (*CreateProjectRequest) ProtoMessage() {}
 
 func (x *CreateProjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[2]
+	mi := &file_berth_v1_project_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -228,7 +283,7 @@ func (x *CreateProjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateProjectRequest.ProtoReflect.Descriptor instead.
 func (*CreateProjectRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CreateProjectRequest) GetName() string {
@@ -301,7 +356,7 @@ type CreateProjectResponse struct {
 
 func (x *CreateProjectResponse) Reset() {
 	*x = CreateProjectResponse{}
-	mi := &file_berth_v1_project_proto_msgTypes[3]
+	mi := &file_berth_v1_project_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +368,7 @@ func (x *CreateProjectResponse) String() string {
 func (*CreateProjectResponse) ProtoMessage() {}
 
 func (x *CreateProjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[3]
+	mi := &file_berth_v1_project_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +381,7 @@ func (x *CreateProjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateProjectResponse.ProtoReflect.Descriptor instead.
 func (*CreateProjectResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CreateProjectResponse) GetNamespace() *Namespace {
@@ -374,7 +429,7 @@ type ProjectPart struct {
 
 func (x *ProjectPart) Reset() {
 	*x = ProjectPart{}
-	mi := &file_berth_v1_project_proto_msgTypes[4]
+	mi := &file_berth_v1_project_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -386,7 +441,7 @@ func (x *ProjectPart) String() string {
 func (*ProjectPart) ProtoMessage() {}
 
 func (x *ProjectPart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[4]
+	mi := &file_berth_v1_project_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -399,7 +454,7 @@ func (x *ProjectPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProjectPart.ProtoReflect.Descriptor instead.
 func (*ProjectPart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ProjectPart) GetName() string {
@@ -451,7 +506,7 @@ type ProjectMember struct {
 
 func (x *ProjectMember) Reset() {
 	*x = ProjectMember{}
-	mi := &file_berth_v1_project_proto_msgTypes[5]
+	mi := &file_berth_v1_project_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +518,7 @@ func (x *ProjectMember) String() string {
 func (*ProjectMember) ProtoMessage() {}
 
 func (x *ProjectMember) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[5]
+	mi := &file_berth_v1_project_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +531,7 @@ func (x *ProjectMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProjectMember.ProtoReflect.Descriptor instead.
 func (*ProjectMember) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ProjectMember) GetId() string {
@@ -538,7 +593,7 @@ type ListProjectMembersRequest struct {
 
 func (x *ListProjectMembersRequest) Reset() {
 	*x = ListProjectMembersRequest{}
-	mi := &file_berth_v1_project_proto_msgTypes[6]
+	mi := &file_berth_v1_project_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +605,7 @@ func (x *ListProjectMembersRequest) String() string {
 func (*ListProjectMembersRequest) ProtoMessage() {}
 
 func (x *ListProjectMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[6]
+	mi := &file_berth_v1_project_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +618,7 @@ func (x *ListProjectMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProjectMembersRequest.ProtoReflect.Descriptor instead.
 func (*ListProjectMembersRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListProjectMembersRequest) GetNamespace() string {
@@ -583,7 +638,7 @@ type ListProjectMembersResponse struct {
 
 func (x *ListProjectMembersResponse) Reset() {
 	*x = ListProjectMembersResponse{}
-	mi := &file_berth_v1_project_proto_msgTypes[7]
+	mi := &file_berth_v1_project_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +650,7 @@ func (x *ListProjectMembersResponse) String() string {
 func (*ListProjectMembersResponse) ProtoMessage() {}
 
 func (x *ListProjectMembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[7]
+	mi := &file_berth_v1_project_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +663,7 @@ func (x *ListProjectMembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListProjectMembersResponse.ProtoReflect.Descriptor instead.
 func (*ListProjectMembersResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListProjectMembersResponse) GetMembers() []*ProjectMember {
@@ -639,7 +694,7 @@ type SetProjectMemberRequest struct {
 
 func (x *SetProjectMemberRequest) Reset() {
 	*x = SetProjectMemberRequest{}
-	mi := &file_berth_v1_project_proto_msgTypes[8]
+	mi := &file_berth_v1_project_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -651,7 +706,7 @@ func (x *SetProjectMemberRequest) String() string {
 func (*SetProjectMemberRequest) ProtoMessage() {}
 
 func (x *SetProjectMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[8]
+	mi := &file_berth_v1_project_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -664,7 +719,7 @@ func (x *SetProjectMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProjectMemberRequest.ProtoReflect.Descriptor instead.
 func (*SetProjectMemberRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SetProjectMemberRequest) GetUser() string {
@@ -729,7 +784,7 @@ type SetProjectMemberResponse struct {
 
 func (x *SetProjectMemberResponse) Reset() {
 	*x = SetProjectMemberResponse{}
-	mi := &file_berth_v1_project_proto_msgTypes[9]
+	mi := &file_berth_v1_project_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +796,7 @@ func (x *SetProjectMemberResponse) String() string {
 func (*SetProjectMemberResponse) ProtoMessage() {}
 
 func (x *SetProjectMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[9]
+	mi := &file_berth_v1_project_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +809,7 @@ func (x *SetProjectMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetProjectMemberResponse.ProtoReflect.Descriptor instead.
 func (*SetProjectMemberResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetProjectMemberResponse) GetMember() *ProjectMember {
@@ -791,7 +846,7 @@ type RemoveProjectMemberRequest struct {
 
 func (x *RemoveProjectMemberRequest) Reset() {
 	*x = RemoveProjectMemberRequest{}
-	mi := &file_berth_v1_project_proto_msgTypes[10]
+	mi := &file_berth_v1_project_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +858,7 @@ func (x *RemoveProjectMemberRequest) String() string {
 func (*RemoveProjectMemberRequest) ProtoMessage() {}
 
 func (x *RemoveProjectMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[10]
+	mi := &file_berth_v1_project_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +871,7 @@ func (x *RemoveProjectMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveProjectMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveProjectMemberRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveProjectMemberRequest) GetMemberId() string {
@@ -851,7 +906,7 @@ type RemoveProjectMemberResponse struct {
 
 func (x *RemoveProjectMemberResponse) Reset() {
 	*x = RemoveProjectMemberResponse{}
-	mi := &file_berth_v1_project_proto_msgTypes[11]
+	mi := &file_berth_v1_project_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +918,7 @@ func (x *RemoveProjectMemberResponse) String() string {
 func (*RemoveProjectMemberResponse) ProtoMessage() {}
 
 func (x *RemoveProjectMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[11]
+	mi := &file_berth_v1_project_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +931,7 @@ func (x *RemoveProjectMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveProjectMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveProjectMemberResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RemoveProjectMemberResponse) GetWarnings() []string {
@@ -903,7 +958,7 @@ type CreateServiceAccountRequest struct {
 
 func (x *CreateServiceAccountRequest) Reset() {
 	*x = CreateServiceAccountRequest{}
-	mi := &file_berth_v1_project_proto_msgTypes[12]
+	mi := &file_berth_v1_project_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -915,7 +970,7 @@ func (x *CreateServiceAccountRequest) String() string {
 func (*CreateServiceAccountRequest) ProtoMessage() {}
 
 func (x *CreateServiceAccountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[12]
+	mi := &file_berth_v1_project_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -928,7 +983,7 @@ func (x *CreateServiceAccountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceAccountRequest.ProtoReflect.Descriptor instead.
 func (*CreateServiceAccountRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CreateServiceAccountRequest) GetName() string {
@@ -989,7 +1044,7 @@ type ProjectChanged struct {
 
 func (x *ProjectChanged) Reset() {
 	*x = ProjectChanged{}
-	mi := &file_berth_v1_project_proto_msgTypes[13]
+	mi := &file_berth_v1_project_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1001,7 +1056,7 @@ func (x *ProjectChanged) String() string {
 func (*ProjectChanged) ProtoMessage() {}
 
 func (x *ProjectChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_project_proto_msgTypes[13]
+	mi := &file_berth_v1_project_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1014,7 +1069,7 @@ func (x *ProjectChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProjectChanged.ProtoReflect.Descriptor instead.
 func (*ProjectChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_project_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_project_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ProjectChanged) GetNamespace() string {
@@ -1077,12 +1132,19 @@ const file_berth_v1_project_proto_rawDesc = "" +
 	"\anetwork\x18\x03 \x01(\v2\x17.berth.v1.TenantNetworkR\anetwork\x12>\n" +
 	"\x0esecurity_group\x18\x04 \x01(\v2\x17.berth.v1.SecurityGroupR\rsecurityGroup\x12.\n" +
 	"\x06backup\x18\x05 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x122\n" +
-	"\x04omit\x18\x06 \x03(\tB\x1e\xea\xe0\x18\x1a2\anetwork2\agateway2\x06backupR\x04omit\"\xac\x01\n" +
+	"\x04omit\x18\x06 \x03(\tB\x1e\xea\xe0\x18\x1a2\anetwork2\agateway2\x06backupR\x04omit\"\x84\x02\n" +
 	"\x10WorkloadDefaults\x12(\n" +
 	"\anetwork\x18\x01 \x01(\tB\x0e\xea\xe0\x18\n" +
 	"\xd2\x05\anetworkR\anetwork\x12>\n" +
 	"\x0fsecurity_groups\x18\x02 \x03(\tB\x15\xea\xe0\x18\x11\xd2\x05\x0esecurity_groupR\x0esecurityGroups\x12.\n" +
-	"\x06backup\x18\x03 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\"\x8e\x02\n" +
+	"\x06backup\x18\x03 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12V\n" +
+	"\x17keep_deleted_vm_backups\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x05R\x14keepDeletedVmBackups\"\xc6\x01\n" +
+	"\x16WorkloadDefaultsStatus\x12Q\n" +
+	"\vdeleted_vms\x18\x01 \x03(\v20.berth.v1.WorkloadDefaultsStatus.DeletedVmsEntryR\n" +
+	"deletedVms\x1aY\n" +
+	"\x0fDeletedVmsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05value:\x028\x01\"\x8e\x02\n" +
 	"\x14CreateProjectRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xf0\xe0\x18\x04R\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12\x1a\n" +
@@ -1172,71 +1234,76 @@ func file_berth_v1_project_proto_rawDescGZIP() []byte {
 	return file_berth_v1_project_proto_rawDescData
 }
 
-var file_berth_v1_project_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_berth_v1_project_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_berth_v1_project_proto_goTypes = []any{
 	(*ProjectTemplate)(nil),             // 0: berth.v1.ProjectTemplate
 	(*WorkloadDefaults)(nil),            // 1: berth.v1.WorkloadDefaults
-	(*CreateProjectRequest)(nil),        // 2: berth.v1.CreateProjectRequest
-	(*CreateProjectResponse)(nil),       // 3: berth.v1.CreateProjectResponse
-	(*ProjectPart)(nil),                 // 4: berth.v1.ProjectPart
-	(*ProjectMember)(nil),               // 5: berth.v1.ProjectMember
-	(*ListProjectMembersRequest)(nil),   // 6: berth.v1.ListProjectMembersRequest
-	(*ListProjectMembersResponse)(nil),  // 7: berth.v1.ListProjectMembersResponse
-	(*SetProjectMemberRequest)(nil),     // 8: berth.v1.SetProjectMemberRequest
-	(*SetProjectMemberResponse)(nil),    // 9: berth.v1.SetProjectMemberResponse
-	(*RemoveProjectMemberRequest)(nil),  // 10: berth.v1.RemoveProjectMemberRequest
-	(*RemoveProjectMemberResponse)(nil), // 11: berth.v1.RemoveProjectMemberResponse
-	(*CreateServiceAccountRequest)(nil), // 12: berth.v1.CreateServiceAccountRequest
-	(*ProjectChanged)(nil),              // 13: berth.v1.ProjectChanged
-	(*QuotaManifest)(nil),               // 14: berth.v1.QuotaManifest
-	(*Limits)(nil),                      // 15: berth.v1.Limits
-	(*TenantNetwork)(nil),               // 16: berth.v1.TenantNetwork
-	(*SecurityGroup)(nil),               // 17: berth.v1.SecurityGroup
-	(*BackupPolicy)(nil),                // 18: berth.v1.BackupPolicy
-	(*Quota)(nil),                       // 19: berth.v1.Quota
-	(*Namespace)(nil),                   // 20: berth.v1.Namespace
-	(*timestamppb.Timestamp)(nil),       // 21: google.protobuf.Timestamp
-	(*UserInvitation)(nil),              // 22: berth.v1.UserInvitation
-	(*durationpb.Duration)(nil),         // 23: google.protobuf.Duration
-	(*NamespaceMember)(nil),             // 24: berth.v1.NamespaceMember
-	(*Token)(nil),                       // 25: berth.v1.Token
-	(*IssuedToken)(nil),                 // 26: berth.v1.IssuedToken
+	(*WorkloadDefaultsStatus)(nil),      // 2: berth.v1.WorkloadDefaultsStatus
+	(*CreateProjectRequest)(nil),        // 3: berth.v1.CreateProjectRequest
+	(*CreateProjectResponse)(nil),       // 4: berth.v1.CreateProjectResponse
+	(*ProjectPart)(nil),                 // 5: berth.v1.ProjectPart
+	(*ProjectMember)(nil),               // 6: berth.v1.ProjectMember
+	(*ListProjectMembersRequest)(nil),   // 7: berth.v1.ListProjectMembersRequest
+	(*ListProjectMembersResponse)(nil),  // 8: berth.v1.ListProjectMembersResponse
+	(*SetProjectMemberRequest)(nil),     // 9: berth.v1.SetProjectMemberRequest
+	(*SetProjectMemberResponse)(nil),    // 10: berth.v1.SetProjectMemberResponse
+	(*RemoveProjectMemberRequest)(nil),  // 11: berth.v1.RemoveProjectMemberRequest
+	(*RemoveProjectMemberResponse)(nil), // 12: berth.v1.RemoveProjectMemberResponse
+	(*CreateServiceAccountRequest)(nil), // 13: berth.v1.CreateServiceAccountRequest
+	(*ProjectChanged)(nil),              // 14: berth.v1.ProjectChanged
+	nil,                                 // 15: berth.v1.WorkloadDefaultsStatus.DeletedVmsEntry
+	(*QuotaManifest)(nil),               // 16: berth.v1.QuotaManifest
+	(*Limits)(nil),                      // 17: berth.v1.Limits
+	(*TenantNetwork)(nil),               // 18: berth.v1.TenantNetwork
+	(*SecurityGroup)(nil),               // 19: berth.v1.SecurityGroup
+	(*BackupPolicy)(nil),                // 20: berth.v1.BackupPolicy
+	(*durationpb.Duration)(nil),         // 21: google.protobuf.Duration
+	(*Quota)(nil),                       // 22: berth.v1.Quota
+	(*Namespace)(nil),                   // 23: berth.v1.Namespace
+	(*timestamppb.Timestamp)(nil),       // 24: google.protobuf.Timestamp
+	(*UserInvitation)(nil),              // 25: berth.v1.UserInvitation
+	(*NamespaceMember)(nil),             // 26: berth.v1.NamespaceMember
+	(*Token)(nil),                       // 27: berth.v1.Token
+	(*IssuedToken)(nil),                 // 28: berth.v1.IssuedToken
 }
 var file_berth_v1_project_proto_depIdxs = []int32{
-	14, // 0: berth.v1.ProjectTemplate.quota:type_name -> berth.v1.QuotaManifest
-	15, // 1: berth.v1.ProjectTemplate.limits:type_name -> berth.v1.Limits
-	16, // 2: berth.v1.ProjectTemplate.network:type_name -> berth.v1.TenantNetwork
-	17, // 3: berth.v1.ProjectTemplate.security_group:type_name -> berth.v1.SecurityGroup
-	18, // 4: berth.v1.ProjectTemplate.backup:type_name -> berth.v1.BackupPolicy
-	18, // 5: berth.v1.WorkloadDefaults.backup:type_name -> berth.v1.BackupPolicy
-	19, // 6: berth.v1.CreateProjectRequest.quota:type_name -> berth.v1.Quota
-	20, // 7: berth.v1.CreateProjectResponse.namespace:type_name -> berth.v1.Namespace
-	4,  // 8: berth.v1.CreateProjectResponse.parts:type_name -> berth.v1.ProjectPart
-	9,  // 9: berth.v1.CreateProjectResponse.owner:type_name -> berth.v1.SetProjectMemberResponse
-	21, // 10: berth.v1.ProjectMember.expire_time:type_name -> google.protobuf.Timestamp
-	5,  // 11: berth.v1.ListProjectMembersResponse.members:type_name -> berth.v1.ProjectMember
-	5,  // 12: berth.v1.SetProjectMemberResponse.member:type_name -> berth.v1.ProjectMember
-	22, // 13: berth.v1.SetProjectMemberResponse.invitation:type_name -> berth.v1.UserInvitation
-	23, // 14: berth.v1.CreateServiceAccountRequest.ttl:type_name -> google.protobuf.Duration
-	20, // 15: berth.v1.ProjectChanged.settings:type_name -> berth.v1.Namespace
-	24, // 16: berth.v1.ProjectChanged.remove_member:type_name -> berth.v1.NamespaceMember
-	24, // 17: berth.v1.ProjectChanged.set_member:type_name -> berth.v1.NamespaceMember
-	25, // 18: berth.v1.ProjectChanged.token:type_name -> berth.v1.Token
-	2,  // 19: berth.v1.ProjectService.CreateProject:input_type -> berth.v1.CreateProjectRequest
-	6,  // 20: berth.v1.ProjectService.ListProjectMembers:input_type -> berth.v1.ListProjectMembersRequest
-	8,  // 21: berth.v1.ProjectService.SetProjectMember:input_type -> berth.v1.SetProjectMemberRequest
-	10, // 22: berth.v1.ProjectService.RemoveProjectMember:input_type -> berth.v1.RemoveProjectMemberRequest
-	12, // 23: berth.v1.ProjectService.CreateServiceAccount:input_type -> berth.v1.CreateServiceAccountRequest
-	3,  // 24: berth.v1.ProjectService.CreateProject:output_type -> berth.v1.CreateProjectResponse
-	7,  // 25: berth.v1.ProjectService.ListProjectMembers:output_type -> berth.v1.ListProjectMembersResponse
-	9,  // 26: berth.v1.ProjectService.SetProjectMember:output_type -> berth.v1.SetProjectMemberResponse
-	11, // 27: berth.v1.ProjectService.RemoveProjectMember:output_type -> berth.v1.RemoveProjectMemberResponse
-	26, // 28: berth.v1.ProjectService.CreateServiceAccount:output_type -> berth.v1.IssuedToken
-	24, // [24:29] is the sub-list for method output_type
-	19, // [19:24] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	16, // 0: berth.v1.ProjectTemplate.quota:type_name -> berth.v1.QuotaManifest
+	17, // 1: berth.v1.ProjectTemplate.limits:type_name -> berth.v1.Limits
+	18, // 2: berth.v1.ProjectTemplate.network:type_name -> berth.v1.TenantNetwork
+	19, // 3: berth.v1.ProjectTemplate.security_group:type_name -> berth.v1.SecurityGroup
+	20, // 4: berth.v1.ProjectTemplate.backup:type_name -> berth.v1.BackupPolicy
+	20, // 5: berth.v1.WorkloadDefaults.backup:type_name -> berth.v1.BackupPolicy
+	21, // 6: berth.v1.WorkloadDefaults.keep_deleted_vm_backups:type_name -> google.protobuf.Duration
+	15, // 7: berth.v1.WorkloadDefaultsStatus.deleted_vms:type_name -> berth.v1.WorkloadDefaultsStatus.DeletedVmsEntry
+	22, // 8: berth.v1.CreateProjectRequest.quota:type_name -> berth.v1.Quota
+	23, // 9: berth.v1.CreateProjectResponse.namespace:type_name -> berth.v1.Namespace
+	5,  // 10: berth.v1.CreateProjectResponse.parts:type_name -> berth.v1.ProjectPart
+	10, // 11: berth.v1.CreateProjectResponse.owner:type_name -> berth.v1.SetProjectMemberResponse
+	24, // 12: berth.v1.ProjectMember.expire_time:type_name -> google.protobuf.Timestamp
+	6,  // 13: berth.v1.ListProjectMembersResponse.members:type_name -> berth.v1.ProjectMember
+	6,  // 14: berth.v1.SetProjectMemberResponse.member:type_name -> berth.v1.ProjectMember
+	25, // 15: berth.v1.SetProjectMemberResponse.invitation:type_name -> berth.v1.UserInvitation
+	21, // 16: berth.v1.CreateServiceAccountRequest.ttl:type_name -> google.protobuf.Duration
+	23, // 17: berth.v1.ProjectChanged.settings:type_name -> berth.v1.Namespace
+	26, // 18: berth.v1.ProjectChanged.remove_member:type_name -> berth.v1.NamespaceMember
+	26, // 19: berth.v1.ProjectChanged.set_member:type_name -> berth.v1.NamespaceMember
+	27, // 20: berth.v1.ProjectChanged.token:type_name -> berth.v1.Token
+	24, // 21: berth.v1.WorkloadDefaultsStatus.DeletedVmsEntry.value:type_name -> google.protobuf.Timestamp
+	3,  // 22: berth.v1.ProjectService.CreateProject:input_type -> berth.v1.CreateProjectRequest
+	7,  // 23: berth.v1.ProjectService.ListProjectMembers:input_type -> berth.v1.ListProjectMembersRequest
+	9,  // 24: berth.v1.ProjectService.SetProjectMember:input_type -> berth.v1.SetProjectMemberRequest
+	11, // 25: berth.v1.ProjectService.RemoveProjectMember:input_type -> berth.v1.RemoveProjectMemberRequest
+	13, // 26: berth.v1.ProjectService.CreateServiceAccount:input_type -> berth.v1.CreateServiceAccountRequest
+	4,  // 27: berth.v1.ProjectService.CreateProject:output_type -> berth.v1.CreateProjectResponse
+	8,  // 28: berth.v1.ProjectService.ListProjectMembers:output_type -> berth.v1.ListProjectMembersResponse
+	10, // 29: berth.v1.ProjectService.SetProjectMember:output_type -> berth.v1.SetProjectMemberResponse
+	12, // 30: berth.v1.ProjectService.RemoveProjectMember:output_type -> berth.v1.RemoveProjectMemberResponse
+	28, // 31: berth.v1.ProjectService.CreateServiceAccount:output_type -> berth.v1.IssuedToken
+	27, // [27:32] is the sub-list for method output_type
+	22, // [22:27] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_project_proto_init() }
@@ -1258,7 +1325,7 @@ func file_berth_v1_project_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_project_proto_rawDesc), len(file_berth_v1_project_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

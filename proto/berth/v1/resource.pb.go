@@ -62,10 +62,13 @@ type Resource struct {
 	Resolved *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
 	// Who created the resource, and who last changed its spec. Absent if Berth did, or the caller was not
 	// authenticated.
-	CreatedBy      *Author `protobuf:"bytes,310,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
-	ModifiedBy     *Author `protobuf:"bytes,311,opt,name=modified_by,json=modifiedBy,proto3" json:"modified_by,omitempty"`
-	CreateRevision uint64  `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64  `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	CreatedBy  *Author `protobuf:"bytes,310,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	ModifiedBy *Author `protobuf:"bytes,311,opt,name=modified_by,json=modifiedBy,proto3" json:"modified_by,omitempty"`
+	// The servers declared the resource as a default, and no user has written it since. It keeps no other resource
+	// from being deleted, exports omit it, and a write that expects no resource replaces it.
+	Provisional    bool   `protobuf:"varint,312,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Revision of the last change of the spec: the value for check-and-set.
 	SpecRevision  uint64 `protobuf:"varint,52,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -219,6 +222,13 @@ func (x *Resource) GetModifiedBy() *Author {
 		return x.ModifiedBy
 	}
 	return nil
+}
+
+func (x *Resource) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 func (x *Resource) GetCreateRevision() uint64 {
@@ -592,6 +602,7 @@ type ResourceSpecSet struct {
 	// The caller lacks the capability cluster-write.
 	ByTenant      bool             `protobuf:"varint,5,opt,name=by_tenant,json=byTenant,proto3" json:"by_tenant,omitempty"`
 	Author        *Author          `protobuf:"bytes,310,opt,name=author,proto3" json:"author,omitempty"`
+	Provisional   bool             `protobuf:"varint,312,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	Resolved      *structpb.Struct `protobuf:"bytes,85,opt,name=resolved,proto3" json:"resolved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -667,6 +678,13 @@ func (x *ResourceSpecSet) GetAuthor() *Author {
 		return x.Author
 	}
 	return nil
+}
+
+func (x *ResourceSpecSet) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 func (x *ResourceSpecSet) GetResolved() *structpb.Struct {
@@ -2124,7 +2142,7 @@ var File_berth_v1_resource_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resource_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9e\x06\n" +
+	"\x17berth/v1/resource.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/problem.proto\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc7\x06\n" +
 	"\bResource\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
@@ -2154,6 +2172,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"created_by\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorR\tcreatedBy\x122\n" +
 	"\vmodified_by\x18\xb7\x02 \x01(\v2\x10.berth.v1.AuthorR\n" +
 	"modifiedBy\x12'\n" +
+	"\vprovisional\x18\xb8\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\vprovisional\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x12#\n" +
 	"\rspec_revision\x184 \x01(\x04R\fspecRevision\"\xbd\x01\n" +
@@ -2178,7 +2197,7 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"\x05owner\x18\b \x01(\tR\x05ownerB\b\n" +
 	"\x06change\"G\n" +
 	"\x10ResourcesChanged\x123\n" +
-	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\xce\x02\n" +
+	"\achanges\x18\x01 \x03(\v2\x19.berth.v1.ResourceChangedR\achanges\"\xf7\x02\n" +
 	"\x0fResourceSpecSet\x12+\n" +
 	"\x04spec\x18\x01 \x01(\v2\x17.google.protobuf.StructR\x04spec\x125\n" +
 	"\n" +
@@ -2189,7 +2208,8 @@ const file_berth_v1_resource_proto_rawDesc = "" +
 	"finalizers\x12 \n" +
 	"\tmax_count\x18\x04 \x01(\rH\x00R\bmaxCount\x88\x01\x01\x12\x1b\n" +
 	"\tby_tenant\x18\x05 \x01(\bR\bbyTenant\x12/\n" +
-	"\x06author\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorB\x04\xf0\xe0\x18\x04R\x06author\x129\n" +
+	"\x06author\x18\xb6\x02 \x01(\v2\x10.berth.v1.AuthorB\x04\xf0\xe0\x18\x04R\x06author\x12'\n" +
+	"\vprovisional\x18\xb8\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\vprovisional\x129\n" +
 	"\bresolved\x18U \x01(\v2\x17.google.protobuf.StructB\x04\xf0\xe0\x18\x04R\bresolvedB\f\n" +
 	"\n" +
 	"_max_count\"\xf4\x02\n" +

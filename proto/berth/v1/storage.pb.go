@@ -145,7 +145,9 @@ type StoragePool struct {
 	// Namespaces that may create volumes. Default: all.
 	Namespaces []string `protobuf:"bytes,12,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// Nodes that use the pool. Default: all.
-	Constraints   []*Constraint `protobuf:"bytes,13,rep,name=constraints,proto3" json:"constraints,omitempty"`
+	Constraints []*Constraint `protobuf:"bytes,13,rep,name=constraints,proto3" json:"constraints,omitempty"`
+	// Create the volumes and VM disks that name no pool here. Among several such pools, a namespace gets the newest that it may use.
+	Default       bool `protobuf:"varint,14,opt,name=default,proto3" json:"default,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -248,6 +250,13 @@ func (x *StoragePool) GetConstraints() []*Constraint {
 		return x.Constraints
 	}
 	return nil
+}
+
+func (x *StoragePool) GetDefault() bool {
+	if x != nil {
+		return x.Default
+	}
+	return false
 }
 
 // LocalPool is a directory on each node.
@@ -763,7 +772,7 @@ func (x *NodePool) GetWarning() string {
 // VolumeSpec is the desired state of a volume in a pool.
 type VolumeSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Default: "local".
+	// Default: the default pool, or else "local".
 	Pool string `protobuf:"bytes,1,opt,name=pool,proto3" json:"pool,omitempty"`
 	// A volume can grow, but not shrink.
 	SizeMib uint64 `protobuf:"varint,2,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
@@ -997,9 +1006,9 @@ func (x *SnapshotPolicy) GetKeep() uint32 {
 // BackupPolicy creates incremental, encrypted backups.
 type BackupPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of a backup_target resource.
+	// Name of a backup_target resource. For a volume, "project" is the target of the namespace's policy, if that has a schedule.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Cron expression, in UTC. Empty: only on demand.
+	// Cron expression, in UTC. Empty: only on demand, which opts out of the namespace's policy.
 	Schedule string `protobuf:"bytes,2,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// Number of the newest backups to keep.
 	Keep uint32 `protobuf:"varint,3,opt,name=keep,proto3" json:"keep,omitempty"`
@@ -1243,6 +1252,10 @@ type VolumeState struct {
 	SnapshotTime *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=snapshot_time,json=snapshotTime,proto3" json:"snapshot_time,omitempty"`
 	// When the next scheduled backup is due. Only reads of the API set it.
 	BackupDueTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=backup_due_time,json=backupDueTime,proto3" json:"backup_due_time,omitempty"`
+	// The policy that applies, and its origin: "own", "project", or "vm" for a disk that its VM's backups
+	// include. Only reads of the API set them.
+	BackupPolicy  *BackupPolicy `protobuf:"bytes,230,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
+	BackupOrigin  string        `protobuf:"bytes,231,opt,name=backup_origin,json=backupOrigin,proto3" json:"backup_origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1562,6 +1575,20 @@ func (x *VolumeState) GetBackupDueTime() *timestamppb.Timestamp {
 		return x.BackupDueTime
 	}
 	return nil
+}
+
+func (x *VolumeState) GetBackupPolicy() *BackupPolicy {
+	if x != nil {
+		return x.BackupPolicy
+	}
+	return nil
+}
+
+func (x *VolumeState) GetBackupOrigin() string {
+	if x != nil {
+		return x.BackupOrigin
+	}
+	return ""
 }
 
 // VolumeOperation is an unfinished change of a volume's data.
@@ -2018,8 +2045,10 @@ type VolumeBackup struct {
 	Damaged bool `protobuf:"varint,9,opt,name=damaged,proto3" json:"damaged,omitempty"`
 	// Older backups were not deleted, because the repository was in use. Set only in a new backup.
 	RetentionDeferred bool `protobuf:"varint,70,opt,name=retention_deferred,json=retentionDeferred,proto3" json:"retention_deferred,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Name of the backup target. Set only in VolumeState.last_backup.
+	Target        string `protobuf:"bytes,210,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeBackup) Reset() {
@@ -2122,11 +2151,18 @@ func (x *VolumeBackup) GetRetentionDeferred() bool {
 	return false
 }
 
+func (x *VolumeBackup) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
 var File_berth_v1_storage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfc\x03\n" +
+	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9c\x04\n" +
 	"\vStoragePool\x12)\n" +
 	"\x05local\x18\x01 \x01(\v2\x13.berth.v1.LocalPoolR\x05local\x12#\n" +
 	"\x03rbd\x18\x02 \x01(\v2\x11.berth.v1.RBDPoolR\x03rbd\x128\n" +
@@ -2146,7 +2182,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"namespaces\x12H\n" +
 	"\vconstraints\x18\r \x03(\v2\x14.berth.v1.ConstraintB\x10\xea\xe0\x18\f\n" +
 	"\n" +
-	"constraintR\vconstraints\"'\n" +
+	"constraintR\vconstraints\x12\x1e\n" +
+	"\adefault\x18\x0e \x01(\bB\x04\xf0\xe0\x18\x05R\adefault\"'\n" +
 	"\tLocalPool\x12\x1a\n" +
 	"\x04path\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x04path\"\xcd\x01\n" +
 	"\aRBDPool\x12\x1a\n" +
@@ -2227,7 +2264,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xfb\r\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xdf\x0e\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2278,7 +2315,9 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\vclaim_nodes\x18\x19 \x03(\tR\n" +
 	"claimNodes\x12?\n" +
 	"\rsnapshot_time\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\fsnapshotTime\x12B\n" +
-	"\x0fbackup_due_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\rbackupDueTime\x1a9\n" +
+	"\x0fbackup_due_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\rbackupDueTime\x12<\n" +
+	"\rbackup_policy\x18\xe6\x01 \x01(\v2\x16.berth.v1.BackupPolicyR\fbackupPolicy\x12$\n" +
+	"\rbackup_origin\x18\xe7\x01 \x01(\tR\fbackupOrigin\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +
@@ -2337,7 +2376,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\bused_mib\x18\a \x01(\x04B\x04\xf0\xe0\x18\x04R\ausedMib\x12\x1a\n" +
 	"\x05found\x18\b \x01(\bB\x04\xf0\xe0\x18\x04R\x05found\x12\x1e\n" +
 	"\amissing\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\amissing\x12*\n" +
-	"\x02vm\x18A \x01(\v2\x14.berth.v1.VMSnapshotB\x04\xf0\xe0\x18\x04R\x02vm\"\xff\x02\n" +
+	"\x02vm\x18A \x01(\v2\x14.berth.v1.VMSnapshotB\x04\xf0\xe0\x18\x04R\x02vm\"\x9e\x03\n" +
 	"\fVolumeBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12;\n" +
@@ -2349,7 +2388,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\tvolume_id\x18\a \x01(\tB\x04\xf0\xe0\x18\x04R\bvolumeId\x126\n" +
 	"\bsettings\x18\b \x01(\v2\x14.berth.v1.VolumeSpecB\x04\xf0\xe0\x18\x04R\bsettings\x12\x1e\n" +
 	"\adamaged\x18\t \x01(\bB\x04\xf0\xe0\x18\x04R\adamaged\x123\n" +
-	"\x12retention_deferred\x18F \x01(\bB\x04\xf0\xe0\x18\x04R\x11retentionDeferredB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x12retention_deferred\x18F \x01(\bB\x04\xf0\xe0\x18\x04R\x11retentionDeferred\x12\x1d\n" +
+	"\x06target\x18\xd2\x01 \x01(\tB\x04\xf0\xe0\x18\x05R\x06targetB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_storage_proto_rawDescOnce sync.Once
@@ -2422,21 +2462,22 @@ var file_berth_v1_storage_proto_depIdxs = []int32{
 	17, // 21: berth.v1.VolumeState.leftovers:type_name -> berth.v1.VolumeCopy
 	26, // 22: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
 	26, // 23: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
-	0,  // 24: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
-	28, // 25: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
-	1,  // 26: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
-	24, // 27: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
-	19, // 28: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
-	26, // 29: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	26, // 30: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	29, // 31: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
-	26, // 32: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	11, // 33: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	13, // 24: berth.v1.VolumeState.backup_policy:type_name -> berth.v1.BackupPolicy
+	0,  // 25: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
+	28, // 26: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
+	1,  // 27: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	24, // 28: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	19, // 29: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
+	26, // 30: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	26, // 31: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	29, // 32: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
+	26, // 33: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	11, // 34: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }

@@ -96,7 +96,7 @@ type VM struct {
 	Constraints []*Constraint `protobuf:"bytes,51,rep,name=constraints,proto3" json:"constraints,omitempty"`
 	// Node taints that the VM tolerates.
 	Tolerations []*Toleration `protobuf:"bytes,52,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
-	// Backups of the whole VM. Default: the policy of the namespace's workload_defaults when the VM is created.
+	// Backups of the whole VM. An empty block opts out. Default: the namespace's policy.
 	Backup *BackupPolicy `protobuf:"bytes,60,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Refuse to delete the VM, to remove its disks and to replace their content.
 	Protected bool `protobuf:"varint,61,opt,name=protected,proto3" json:"protected,omitempty"`
@@ -397,7 +397,7 @@ type VMDisk struct {
 	// A disk can grow, but not shrink. Default: the size of its initial content. A root disk has at least
 	// 8 GiB with an image, and without content 20 GiB, or 64 GiB for Windows.
 	SizeMib uint64 `protobuf:"varint,2,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
-	// Storage pool. A change moves the disk. Default: the root disk's pool, or "local".
+	// Storage pool. A change moves the disk. Default: the root disk's pool, or the default pool.
 	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
 	// Encrypt the disk with a key of its own. It cannot change.
 	Encrypted bool `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
@@ -929,7 +929,7 @@ type VMResolved struct {
 	Isolated bool `protobuf:"varint,168,opt,name=isolated,proto3" json:"isolated,omitempty"`
 	// The security groups on default_network, from the namespace's workload_defaults.
 	DefaultSecurityGroups []string `protobuf:"bytes,100,rep,name=default_security_groups,json=defaultSecurityGroups,proto3" json:"default_security_groups,omitempty"`
-	// The backup policy of a VM without a backup block, from the namespace's workload_defaults.
+	// The namespace's backup policy, as copied before feature level 5. It applies until that policy is changed.
 	DefaultBackup *BackupPolicy `protobuf:"bytes,101,opt,name=default_backup,json=defaultBackup,proto3" json:"default_backup,omitempty"`
 	// Set if the VM was imported.
 	Origin *VMOrigin `protobuf:"bytes,102,opt,name=origin,proto3" json:"origin,omitempty"`

@@ -64,8 +64,10 @@ type VMInfo struct {
 	Os string `protobuf:"bytes,19,opt,name=os,proto3" json:"os,omitempty"`
 	// First user that cloud-init creates. Empty: the image's own user.
 	User string `protobuf:"bytes,20,opt,name=user,proto3" json:"user,omitempty"`
-	// Absent: the VM has no backup settings.
+	// The policy that applies. Absent: neither the VM nor its namespace has one.
 	Backup *BackupPolicy `protobuf:"bytes,21,opt,name=backup,proto3" json:"backup,omitempty"`
+	// Origin of that policy: "own" or "project".
+	BackupOrigin string `protobuf:"bytes,230,opt,name=backup_origin,json=backupOrigin,proto3" json:"backup_origin,omitempty"`
 	// Time of the newest backup that the leader knows of.
 	BackupTime *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=backup_time,json=backupTime,proto3" json:"backup_time,omitempty"`
 	// Why the last backup failed.
@@ -272,6 +274,13 @@ func (x *VMInfo) GetBackup() *BackupPolicy {
 		return x.Backup
 	}
 	return nil
+}
+
+func (x *VMInfo) GetBackupOrigin() string {
+	if x != nil {
+		return x.BackupOrigin
+	}
+	return ""
 }
 
 func (x *VMInfo) GetBackupTime() *timestamppb.Timestamp {
@@ -931,7 +940,7 @@ type EditVMRequest struct {
 	// As VM.boot.
 	Boot      string `protobuf:"bytes,13,opt,name=boot,proto3" json:"boot,omitempty"`
 	Protected *bool  `protobuf:"varint,14,opt,name=protected,proto3,oneof" json:"protected,omitempty"`
-	// New backup settings. An empty message removes them.
+	// New backup settings. An empty message removes them, so that the namespace's policy applies.
 	Backup *BackupPolicy `protobuf:"bytes,15,opt,name=backup,proto3" json:"backup,omitempty"`
 	// As in VM. Only for the kind vm.
 	PublicIp *bool   `protobuf:"varint,16,opt,name=public_ip,json=publicIp,proto3,oneof" json:"public_ip,omitempty"`
@@ -1293,7 +1302,7 @@ type RestoreVMRequest struct {
 	// A backup of the same namespace. Absent: the VM that was last deleted under the name, from the recycle bin.
 	Backup *BackupRef `protobuf:"bytes,2,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Storage pool for the disks of a backup. Default: each disk's original pool if the namespace can use it,
-	// or else "local".
+	// or else the default pool.
 	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
 	// Create the VM stopped.
 	Stopped bool `protobuf:"varint,4,opt,name=stopped,proto3" json:"stopped,omitempty"`
@@ -1847,7 +1856,7 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa8\t\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xce\t\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1871,7 +1880,8 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x03iso\x18\x12 \x01(\tR\x03iso\x12\x0e\n" +
 	"\x02os\x18\x13 \x01(\tR\x02os\x12\x12\n" +
 	"\x04user\x18\x14 \x01(\tR\x04user\x12.\n" +
-	"\x06backup\x18\x15 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12;\n" +
+	"\x06backup\x18\x15 \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12$\n" +
+	"\rbackup_origin\x18\xe6\x01 \x01(\tR\fbackupOrigin\x12;\n" +
 	"\vbackup_time\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"backupTime\x12!\n" +
 	"\fbackup_error\x18\x1c \x01(\tR\vbackupError\x12\x1c\n" +

@@ -1721,7 +1721,9 @@ type PoolUsage struct {
 	// IDs of volumes in the pool that the cluster has no record of. They are never deleted.
 	UnknownIds []string `protobuf:"bytes,10,rep,name=unknown_ids,json=unknownIds,proto3" json:"unknown_ids,omitempty"`
 	// A node's fault that leaves the pool usable, such as a failed path.
-	Warning       string `protobuf:"bytes,67,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,67,opt,name=warning,proto3" json:"warning,omitempty"`
+	// The pool has StoragePool.default.
+	Default       bool `protobuf:"varint,11,opt,name=default,proto3" json:"default,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1831,6 +1833,13 @@ func (x *PoolUsage) GetWarning() string {
 		return x.Warning
 	}
 	return ""
+}
+
+func (x *PoolUsage) GetDefault() bool {
+	if x != nil {
+		return x.Default
+	}
+	return false
 }
 
 // FormatPoolRequest names a pool of the type lvm.
@@ -2086,7 +2095,7 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\x10ListPoolsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\">\n" +
 	"\x11ListPoolsResponse\x12)\n" +
-	"\x05pools\x18\x01 \x03(\v2\x13.berth.v1.PoolUsageR\x05pools\"\xd1\x02\n" +
+	"\x05pools\x18\x01 \x03(\v2\x13.berth.v1.PoolUsageR\x05pools\"\xeb\x02\n" +
 	"\tPoolUsage\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x1b\n" +
@@ -2100,7 +2109,8 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\vunknown_ids\x18\n" +
 	" \x03(\tR\n" +
 	"unknownIds\x12\x18\n" +
-	"\awarning\x18C \x01(\tR\awarning\";\n" +
+	"\awarning\x18C \x01(\tR\awarning\x12\x18\n" +
+	"\adefault\x18\v \x01(\bR\adefault\";\n" +
 	"\x11FormatPoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04wipe\x18\x02 \x01(\tR\x04wipe\"K\n" +

@@ -353,9 +353,11 @@ type VolumeOrder struct {
 	// In the order of vm.snapshot.volumes.
 	Volumes []*VolumeAccess `protobuf:"bytes,66,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// For backup: omit the zeros from a full backup of a disk. Agents below feature level 4 cannot restore that format.
-	Sparse        bool            `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
-	Replication   *MirrorOrder    `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
-	StoredBackups []*StoredBackup `protobuf:"bytes,210,rep,name=stored_backups,json=storedBackups,proto3" json:"stored_backups,omitempty"`
+	Sparse      bool         `protobuf:"varint,67,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	Replication *MirrorOrder `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
+	// For backup: the namespace's policy, if the volume has none. It deletes only backups that were made under such a policy.
+	InheritedPolicy *BackupPolicy   `protobuf:"bytes,230,opt,name=inherited_policy,json=inheritedPolicy,proto3" json:"inherited_policy,omitempty"`
+	StoredBackups   []*StoredBackup `protobuf:"bytes,210,rep,name=stored_backups,json=storedBackups,proto3" json:"stored_backups,omitempty"`
 	// For delete_files.
 	Paths         []string `protobuf:"bytes,140,rep,name=paths,proto3" json:"paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -472,6 +474,13 @@ func (x *VolumeOrder) GetSparse() bool {
 func (x *VolumeOrder) GetReplication() *MirrorOrder {
 	if x != nil {
 		return x.Replication
+	}
+	return nil
+}
+
+func (x *VolumeOrder) GetInheritedPolicy() *BackupPolicy {
+	if x != nil {
+		return x.InheritedPolicy
 	}
 	return nil
 }
@@ -1016,7 +1025,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xfd\t\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\xc1\n" +
+	"\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -1029,7 +1039,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x02vm\x18A \x01(\v2\x15.berth.v1.VMOperationR\x02vm\x120\n" +
 	"\avolumes\x18B \x03(\v2\x16.berth.v1.VolumeAccessR\avolumes\x12\x16\n" +
 	"\x06sparse\x18C \x01(\bR\x06sparse\x128\n" +
-	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x12>\n" +
+	"\vreplication\x18\xa8\x01 \x01(\v2\x15.berth.v1.MirrorOrderR\vreplication\x12B\n" +
+	"\x10inherited_policy\x18\xe6\x01 \x01(\v2\x16.berth.v1.BackupPolicyR\x0finheritedPolicy\x12>\n" +
 	"\x0estored_backups\x18\xd2\x01 \x03(\v2\x16.berth.v1.StoredBackupR\rstoredBackups\x12\x15\n" +
 	"\x05paths\x18\x8c\x01 \x03(\tR\x05paths\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
@@ -1160,11 +1171,12 @@ var file_berth_v1_volume_order_proto_goTypes = []any{
 	(*BackupScope)(nil),         // 18: berth.v1.BackupScope
 	(*VMOperation)(nil),         // 19: berth.v1.VMOperation
 	(*MirrorOrder)(nil),         // 20: berth.v1.MirrorOrder
-	(*StoredBackup)(nil),        // 21: berth.v1.StoredBackup
-	(*VolumeSnapshot)(nil),      // 22: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 23: berth.v1.VolumeBackup
-	(*BackupRepository)(nil),    // 24: berth.v1.BackupRepository
-	(*MirrorResult)(nil),        // 25: berth.v1.MirrorResult
+	(*BackupPolicy)(nil),        // 21: berth.v1.BackupPolicy
+	(*StoredBackup)(nil),        // 22: berth.v1.StoredBackup
+	(*VolumeSnapshot)(nil),      // 23: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),        // 24: berth.v1.VolumeBackup
+	(*BackupRepository)(nil),    // 25: berth.v1.BackupRepository
+	(*MirrorResult)(nil),        // 26: berth.v1.MirrorResult
 }
 var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	14, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
@@ -1181,24 +1193,25 @@ var file_berth_v1_volume_order_proto_depIdxs = []int32{
 	19, // 11: berth.v1.VolumeOrder.vm:type_name -> berth.v1.VMOperation
 	2,  // 12: berth.v1.VolumeOrder.volumes:type_name -> berth.v1.VolumeAccess
 	20, // 13: berth.v1.VolumeOrder.replication:type_name -> berth.v1.MirrorOrder
-	21, // 14: berth.v1.VolumeOrder.stored_backups:type_name -> berth.v1.StoredBackup
-	12, // 15: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	22, // 16: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
-	5,  // 17: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
-	23, // 18: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	21, // 19: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
-	24, // 20: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
-	22, // 21: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
-	25, // 22: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
-	22, // 23: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
-	17, // 24: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
-	18, // 25: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
-	13, // 26: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	21, // 14: berth.v1.VolumeOrder.inherited_policy:type_name -> berth.v1.BackupPolicy
+	22, // 15: berth.v1.VolumeOrder.stored_backups:type_name -> berth.v1.StoredBackup
+	12, // 16: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	23, // 17: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	5,  // 18: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
+	24, // 19: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	22, // 20: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
+	25, // 21: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
+	23, // 22: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
+	26, // 23: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
+	23, // 24: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 25: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	18, // 26: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
+	13, // 27: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
