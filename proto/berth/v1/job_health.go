@@ -4,6 +4,7 @@ package berthv1
 const (
 	JobHealthy       = "healthy"
 	JobStarting      = "starting"
+	JobRestoring     = "restoring"
 	JobDegraded      = "degraded"
 	JobCrashLooping  = "crash-looping"
 	JobWaiting       = "waiting"

@@ -61,5 +61,13 @@ func (g *Group) TaskNamed(name string) *Task {
 	return nil
 }
 
+// Unfinished reports whether x, which may be nil, describes a restore that is in progress or is waiting.
+func (x *RestoreStatus) Unfinished() bool {
+	return x != nil && x.GetPhase() != RestoreStatus_incomplete && x.GetPhase() != RestoreStatus_failed
+}
+
+// Incomplete reports whether x, which may be nil, describes volumes that were left partly written.
+func (x *RestoreStatus) Incomplete() bool { return x.GetPhase() == RestoreStatus_incomplete }
+
 // TargetPlacePrefix precedes the name of a backup_target resource in the place of a VM backup.
 const TargetPlacePrefix = "target:"

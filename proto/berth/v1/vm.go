@@ -4,6 +4,7 @@ package berthv1
 const (
 	VMImporting = "importing"
 	VMCreating  = "creating"
+	VMRestoring = "restoring"
 	VMWaiting   = "waiting"
 	VMStarting  = "starting"
 	VMRunning   = "running"
