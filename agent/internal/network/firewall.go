@@ -164,6 +164,19 @@ func (b *bridge) syncRules() (changed int, err error) {
 	return changed + forwarding, errors.Join(err, forwardingErr)
 }
 
+// addRules is syncRules for the bridge's first user, which sends no packet yet. The isolation comes last,
+// because iptables would wait an RCU grace period for the kernel to finish that transaction.
+func (b *bridge) addRules() error {
+	users, err := b.users()
+	if err == nil {
+		_, err = b.syncForwarding(users)
+	}
+	if err == nil {
+		_, err = b.isolate(users)
+	}
+	return err
+}
+
 // syncForwarding is the part of syncRules for iptables and the sysctls.
 func (b *bridge) syncForwarding(users []bridgeUser) (changed int, _ error) {
 	for _, subnet := range b.Subnets {

@@ -78,8 +78,12 @@ func (h *Hook) saveUser(p *publication) error {
 		if err = errors.Join(err, b.saveUser(p.a.id, u)); err != nil {
 			return err
 		}
-		// An allocation without ports needs no iptables rules of its own, and running iptables delays its start.
-		if !p.applied && !u.VM && len(u.Mappings) == 0 && slices.ContainsFunc(before, func(o bridgeUser) bool { return len(o.Addresses) > 0 }) {
+		first := !slices.ContainsFunc(before, func(o bridgeUser) bool { return len(o.Addresses) > 0 })
+		switch {
+		case first:
+			return b.addRules()
+		case !p.applied && !u.VM && len(u.Mappings) == 0:
+			// An allocation without ports needs no iptables rules of its own, and running iptables delays its start.
 			return h.confinement.apply(b)
 		}
 		_, err = b.syncRules()
