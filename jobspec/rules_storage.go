@@ -2,10 +2,12 @@ package jobspec
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/jobspec/cron"
 	"github.com/berthd/berth/jobspec/internal/syntax"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -57,4 +59,11 @@ func (c *checker) backup(g *berthv1.Group, path string) {
 			c.add(path+".schedule", `use a cron expression such as "0 2 * * *"`, "invalid schedule %q: %v", syntax.Clip(schedule), err)
 		}
 	}
+}
+
+// ErrReplacesDisks returns the error for a version of a job that was submitted without replace_disks,
+// although it has PlanJobResponse.replaced_disks.
+func ErrReplacesDisks(job string, replaced []string) error {
+	return problem.New(problem.Invalid, "replace_disks", "the new version of job %q would replace disks that hold data: %s", job, strings.Join(replaced, "; ")).
+		WithRemedy("confirm with -replace-disks, which moves the old disks to the recycle bin; if the disks are disposable, set ephemeral = true in the group")
 }

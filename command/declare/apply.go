@@ -59,6 +59,7 @@ type applyRun struct {
 	files                 fileFlags
 	setName               string
 	dryRun, prune, detach bool
+	replaceDisks          bool
 	wait                  time.Duration
 
 	set     *apply.Set
@@ -93,6 +94,7 @@ func ApplyCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&r.prune, "prune", false, "delete the members of -set that are no longer declared, except those that hold data")
 	cmd.Flags().BoolVar(&r.detach, "detach", false, "do not wait until the objects are ready")
 	cmd.Flags().DurationVar(&r.wait, "wait", 5*time.Minute, "how long to wait until the objects are ready")
+	specfile.RegisterReplaceDisks(cmd, &r.replaceDisks)
 	r.addContextFlags(cmd)
 	return cmd
 }
@@ -147,7 +149,7 @@ func (r *applyRun) plan(ctx context.Context) (*apply.Plan, error) {
 		}
 	}
 	for _, c := range changes {
-		c.Replace = r.prune
+		c.Replace, c.ReplaceDisks = r.prune, r.replaceDisks
 		if r.width = max(r.width, len(c.ID.String())); !r.detach {
 			c.Timeout = r.wait
 		}

@@ -5,9 +5,12 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 
+	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -79,6 +82,9 @@ func (p *preparer) createDisk(ctx context.Context, d *berthv1.QemuDisk, i int, d
 			return err
 		}
 		defer release()
+		if err := checkUnsized(p.t, d, b); err != nil {
+			return err
+		}
 		base, spec.Clone = b, cmp.Or(d.GetClone(), "linked")
 		if d.GetClone() == "" && (d.GetFormat() == "raw" || p.c.StorageOf(d) != "") {
 			spec.Clone = "full"
@@ -97,6 +103,17 @@ func (p *preparer) createDisk(ctx context.Context, d *berthv1.QemuDisk, i int, d
 		return err
 	}
 	p.result.Disks = append(p.result.Disks, disk)
+	return nil
+}
+
+// checkUnsized refuses a tenant's disk that would be larger than what it counts against the quota. The servers
+// know the size of a cluster image, whose reference has a digest and no slash, but not that of any other.
+func checkUnsized(t *drivers.Task, d *berthv1.QemuDisk, base *image.Base) error {
+	known := d.GetSizeMib() > 0 || strings.Contains(d.GetImage(), "@") && !strings.Contains(d.GetImage(), "/")
+	if size := bytesize.CeilMiB(base.VirtualSize); t.ByTenant && !known && size > berthv1.UnsizedDiskMiB {
+		return problem.New(problem.Invalid, "config.disk", "the image of disk %q has %d MiB, but a disk without a size may have at most %d MiB", d.GetName(), size, berthv1.UnsizedDiskMiB).
+			WithRemedy(`add the block disk %q { size = "%dMiB" }`, d.GetName(), size)
+	}
 	return nil
 }
 

@@ -98,6 +98,8 @@ var callRules = map[string]callRule{
 	"BackupService/CaptureImages": {harmless: "only reads disks"},
 
 	"BackupService/RestoreBackupVolumes": {harmless: "only creates volumes"},
+	"BackupService/DeleteBackups":        {harmless: "deletes only backups"},
+	"BackupService/CancelRestore":        {harmless: "concerns only volumes"},
 	"BackupService/AdoptBackups":         {harmless: "changes no backup"},
 	"BackupService/VerifyBackupTarget":   {harmless: "changes no backup"},
 
@@ -108,12 +110,13 @@ var callRules = map[string]callRule{
 	"OperatorService/CollectGarbage": exercisedBy((*markedVM).collect),
 	"OperatorService/RestoreSnapshot": exercisedBy(
 		func(v *markedVM) { v.restoreSnapshot(v.update) }, func(v *markedVM) { v.restoreSnapshot(v.drainHost) }),
-	"OperatorService/SetSchedulerConfig": {harmless: "affects only new placements"},
-	"OperatorService/BackUpCluster":      {harmless: "only reads the state and the images"},
-	"OperatorService/RestoreImageFile":   {harmless: "only adds the file of an image"},
-	"OperatorService/PlanRebalance":      {harmless: "changes nothing"},
-	"OperatorService/RemoveRaftPeer":     {harmless: "concerns only servers"},
-	"OperatorService/TransferLeadership": {harmless: "concerns only servers"},
+	"OperatorService/SetSchedulerConfig":      {harmless: "affects only new placements"},
+	"OperatorService/BackUpCluster":           {harmless: "only reads the state and the images"},
+	"OperatorService/RevealClusterPassphrase": {harmless: "only reads a secret"},
+	"OperatorService/RestoreImageFile":        {harmless: "only adds the file of an image"},
+	"OperatorService/PlanRebalance":           {harmless: "changes nothing"},
+	"OperatorService/RemoveRaftPeer":          {harmless: "concerns only servers"},
+	"OperatorService/TransferLeadership":      {harmless: "concerns only servers"},
 
 	"DeploymentService/ChangeDeployment": {harmless: "a promotion recycles disks, as the job version announced; see loosen"},
 	"ImageService/ImportImage":           {harmless: "job versions pin their images"},
@@ -248,10 +251,10 @@ func (v *markedVM) loosen() {
 // renameTask renames the VM's task and back. The disks return from the bin or the sticky directory.
 func (v *markedVM) renameTask() {
 	v.wantAnnounced("root", func() { v.task = "renamed" })
-	v.run()
+	v.replace()
 	v.want("", "")
 	v.task = "t"
-	v.run()
+	v.replace()
 	// A sticky directory keeps the empty disks, and a later task of that name would find them.
 	v.must(nil, os.RemoveAll(persist.DiskDir(filepath.Dir(v.path("")), "renamed")))
 }
@@ -261,7 +264,7 @@ func (v *markedVM) renameGroup() {
 	for _, names := range [][2]string{{"other", "renamed"}, {"g", "t"}} {
 		old := v.runningID()
 		v.group, v.task = names[0], names[1]
-		v.run()
+		v.replace()
 		q := &berthv1.RestoreRetainedDiskRequest{DiskId: v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == old }), AllocId: v.runningID()}
 		v.whileProtected(func() { v.wantRefused(v.recycle().RestoreRetainedDisk(v.t.Context(), q)) })
 		v.must(v.recycle().RestoreRetainedDisk(v.t.Context(), q))
@@ -283,7 +286,7 @@ func (v *markedVM) removeHost() {
 	v.whileProtected(func() {
 		v.runningID()
 		h.crash()
-		time.Sleep(berthv1.DefaultHostGrace + time.Minute) // a protected VM waits beyond the grace period
+		time.Sleep(longOutage)
 		v.wantRefused(nodes.RemoveNode(v.t.Context(), remove))
 		r, err := v.recycle().ListRetainedDisks(v.t.Context(), &berthv1.ListRetainedDisksRequest{NodeId: a.GetNodeId()})
 		if v.must(r, err); !slices.ContainsFunc(r.GetInstanceDisks(), func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() && d.GetDisk() == "data" }) {

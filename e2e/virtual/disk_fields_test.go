@@ -155,7 +155,11 @@ func (v *markedVM) change(path string, rule fieldRule) {
 	}
 	v.wantAnnounced(lost, func() { v.settings = changed })
 	if rule.abandons == "" {
-		v.run()
+		if lost == "" {
+			v.run()
+		} else {
+			v.replace()
+		}
 		want := map[string]string{"root": v.marker, "data": v.marker, lost: ""}
 		v.want(want["root"], want["data"])
 	}
@@ -163,7 +167,7 @@ func (v *markedVM) change(path string, rule fieldRule) {
 		v.restore(v.awaitReplaced(lost))
 	}
 	v.settings = nil
-	v.run()
+	v.confirm()
 }
 
 // wantAnnounced applies edit to the job's description. It checks that the new version names the
@@ -184,6 +188,9 @@ func (v *markedVM) wantAnnounced(lost string, edit func()) {
 	v.protected = false
 	r, err := plan()
 	v.must(r, err)
+	if replaces := lost != "" && !v.job().GetGroups()[0].GetEphemeral(); replaces != (len(r.GetReplacedDisks()) > 0) {
+		v.t.Errorf("the plan replaces %q, and the lost disk is %q", r.GetReplacedDisks(), lost)
+	}
 	if lost != "" && !slices.ContainsFunc(r.GetWarnings(), func(w string) bool { return strings.Contains(w, lost) }) {
 		v.t.Errorf("the warnings do not name disk %s: %q", lost, r.GetWarnings())
 	}

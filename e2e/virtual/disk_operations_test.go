@@ -49,7 +49,7 @@ func (v *markedVM) outage(reboot bool) {
 	if reboot {
 		h.host.Reboot()
 	}
-	time.Sleep(time.Duration(1+v.rng.IntN(8)) * time.Minute)
+	time.Sleep(time.Duration(1+v.rng.IntN(20)) * time.Minute)
 	v.collect()
 	if v.rng.IntN(2) == 0 {
 		v.stop(false)
@@ -88,9 +88,14 @@ func (v *markedVM) scale() {
 func (v *markedVM) newImage() {
 	old := v.image
 	v.image = fmt.Sprint("/images/", v.rng.Int())
-	if v.run(); v.sticky {
+	if v.sticky {
+		v.run()
 		return
 	}
+	if v.rng.IntN(2) == 0 {
+		v.stop(false)
+	}
+	v.replace()
 	v.want("", v.marker)
 	id := v.awaitReplaced("root")
 	if v.rng.IntN(2) == 0 {
@@ -98,21 +103,25 @@ func (v *markedVM) newImage() {
 		return
 	}
 	v.image = old
-	v.run()
+	v.replace()
 }
+
+// longOutage exceeds every default wait for a node.
+const longOutage = 15 * time.Minute
 
 func (v *markedVM) loseHost() {
 	a, h := v.find(berthv1.Alloc_running)
 	h.crash()
-	time.Sleep(berthv1.DefaultHostGrace + time.Minute)
-	if v.sticky {
-		v.must(v.allocs().StopAlloc(v.t.Context(), &berthv1.StopAllocRequest{AllocId: a.GetId(), Force: true}))
-		v.collect()
-		waiting, _ := v.find(berthv1.Alloc_pending)
-		startEmpty := &berthv1.StartEmptyRequest{AllocId: waiting.GetId()}
-		v.whileProtected(func() { v.wantRefused(v.recycle().StartEmpty(v.t.Context(), startEmpty)) })
-		v.must(v.recycle().StartEmpty(v.t.Context(), startEmpty))
+	time.Sleep(longOutage)
+	if v.leader().proc.Store().View().Alloc(a.GetId()).GetStatus() != berthv1.Alloc_unknown {
+		v.t.Fatalf("the VM did not wait for its host:\n%s", v.describe())
 	}
+	v.must(v.allocs().StopAlloc(v.t.Context(), &berthv1.StopAllocRequest{AllocId: a.GetId(), Force: v.sticky}))
+	v.collect()
+	waiting, _ := v.find(berthv1.Alloc_pending)
+	startEmpty := &berthv1.StartEmptyRequest{AllocId: waiting.GetId()}
+	v.whileProtected(func() { v.wantRefused(v.recycle().StartEmpty(v.t.Context(), startEmpty)) })
+	v.must(v.recycle().StartEmpty(v.t.Context(), startEmpty))
 	v.want("", "")
 	v.collect()
 	h.start()
@@ -167,7 +176,7 @@ func (v *markedVM) restoreSnapshot(change func()) {
 	v.must(restore.CloseAndRecv())
 	v.disturb()
 	v.wantMarker()
-	v.run() // the snapshot may have an older job, and later operations expect v's
+	v.confirm() // the snapshot may have an older job, and later operations expect v's
 }
 
 func (v *markedVM) bin() []*berthv1.RetainedDisk {

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
 	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -119,6 +120,21 @@ func (v *markedVM) job() *berthv1.Job {
 func (v *markedVM) run() {
 	v.register(v.job())
 	v.disturb()
+}
+
+// confirm is like run, but allows the version to replace disks.
+func (v *markedVM) confirm() {
+	v.must(call(v.cluster, registerJob, &berthv1.RegisterJobRequest{Job: v.job(), ReplaceDisks: true}))
+	v.disturb()
+}
+
+// replace submits a version that replaces disks, which must be refused until it is confirmed.
+func (v *markedVM) replace() {
+	v.t.Helper()
+	if _, err := call(v.cluster, registerJob, &berthv1.RegisterJobRequest{Job: v.job()}); problem.From(err) == nil || problem.From(err).Field != "replace_disks" {
+		v.t.Fatalf("got %v, want a refusal to replace disks", err)
+	}
+	v.confirm()
 }
 
 // disturb sometimes crashes an agent in the middle of whatever is happening.

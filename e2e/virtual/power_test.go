@@ -217,7 +217,7 @@ func TestStoppedVMWaitsForItsNode(t *testing.T) {
 		v.power("vm", "stop")
 		v.awaitPower("vm", berthv1.PowerStopped, nil)
 		host.crash()
-		time.Sleep(berthv1.DefaultHostGrace + 5*time.Minute)
+		time.Sleep(longOutage)
 		v.power("vm", "start")
 		time.Sleep(time.Minute)
 		if a := v.instance("vm"); a.GetId() != first.GetId() || a.GetStatus() != berthv1.Alloc_unknown {

@@ -46,7 +46,7 @@ type rowJob struct {
 // runRows submits the spec once for each row of a table whose columns are the spec's variables.
 // Nothing is submitted unless every row produces a valid job. w.wait bounds the total wait for all
 // rows.
-func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.SpecFlags, w *follow.WatchFlags) error {
+func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.SpecFlags, w *follow.WatchFlags, replaceDisks bool) error {
 	rows, err := loadRows(a, spec, file, f)
 	if err != nil {
 		return cli.NothingSubmitted(err)
@@ -56,7 +56,7 @@ func runRows(ctx context.Context, a *cli.App, spec, file string, f *specfile.Spe
 		return err
 	}
 	for _, r := range rows {
-		r.submit(ctx, c)
+		r.submit(ctx, c, replaceDisks)
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, w.Wait)
 	defer cancel()
@@ -151,8 +151,8 @@ func readRows(file string, variables []string) ([]sheet.Row, error) {
 }
 
 // submit registers the row's job.
-func (r *rowJob) submit(ctx context.Context, c *client.Client) {
-	resp, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: r.job})
+func (r *rowJob) submit(ctx context.Context, c *client.Client, replaceDisks bool) {
+	resp, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: r.job, ReplaceDisks: replaceDisks})
 	if err != nil {
 		r.fail(err)
 		return

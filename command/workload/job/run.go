@@ -72,6 +72,9 @@ func printPlan(a *cli.App, job *berthv1.Job, spec string, r *berthv1.PlanJobResp
 	for _, at := range r.GetNextScheduled() {
 		a.Printf("runs at %s\n", cli.LocalTime(at))
 	}
+	if len(r.GetReplacedDisks()) > 0 {
+		spec = " -replace-disks" + spec
+	}
 	a.Suggestf(job.GetNamespace(), "\nTo apply this plan unless the job changes first, run:\n  %s -check-index %d%s\n", problem.Command("berth job run"), r.GetSpecRevision(), spec)
 }
 
@@ -104,6 +107,7 @@ func RunCommand(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var check checkFlag
 	var rows string
+	var replaceDisks bool
 	var cmd *cobra.Command
 	cmd = a.Leaf("run FILE", "Submit a job spec and watch it start",
 		"FILE is a job spec in HCL, JSON or YAML, or - for standard input. Shows progress until all instances are ready: their tasks run and their readiness checks pass. "+
@@ -113,7 +117,7 @@ func RunCommand(a *cli.App) *cobra.Command {
 			"With -follow, the exit code is 0 if the job completes, and otherwise the exit code of the failed task.",
 		func(ctx context.Context, args []string) error {
 			if rows != "" {
-				return runRows(ctx, a, args[0], rows, &f, &w)
+				return runRows(ctx, a, args[0], rows, &f, &w, replaceDisks)
 			}
 			job, err := specfile.LoadJob(a, args[0], &f)
 			if err != nil {
@@ -126,7 +130,7 @@ func RunCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: check.isSet(cmd), CheckRevision: check.revision})
+			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: check.isSet(cmd), CheckRevision: check.revision, ReplaceDisks: replaceDisks})
 			if err != nil {
 				return err
 			}
@@ -135,6 +139,7 @@ func RunCommand(a *cli.App) *cobra.Command {
 	f.Register(cmd)
 	w.Register(cmd)
 	check.register(cmd)
+	specfile.RegisterReplaceDisks(cmd, &replaceDisks)
 	cmd.Flags().StringVar(&rows, "rows", "", "submit the spec once per row of a CSV or xlsx `file` whose header names the variables; nothing is submitted unless all rows are valid, and -wait applies to all rows together (default: no wait)")
 	cmd.MarkFlagsMutuallyExclusive("rows", "check-index")
 	w.RegisterFollow(cmd)

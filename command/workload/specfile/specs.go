@@ -261,3 +261,8 @@ func writeFile(name string, data []byte) error {
 	}
 	return nil
 }
+
+// RegisterReplaceDisks adds the flag for RegisterJobRequest.replace_disks to cmd.
+func RegisterReplaceDisks(cmd *cobra.Command, confirmed *bool) {
+	cmd.Flags().BoolVar(confirmed, "replace-disks", false, "allow new disks to replace those of a job's VMs, as after a change of image; the old ones go to the recycle bin")
+}

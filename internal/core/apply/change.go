@@ -35,6 +35,8 @@ type Change struct {
 	Retry bool
 	// Replace, if set before planning, also removes the limits and the amounts of a quota that the declaration omits.
 	Replace bool
+	// ReplaceDisks, if set before planning, lets a job put new disks in the place of existing ones.
+	ReplaceDisks bool
 
 	kind *Kind
 	doc  *jobspec.Document

@@ -124,6 +124,9 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 		var r *berthv1.PlanJobResponse
 		r, err = h.Jobs.PlanJob(ctx, &berthv1.PlanJobRequest{Job: job, Diff: true})
 		c.Diff, c.Warnings = r.GetDiff(), r.GetWarnings()
+		if len(r.GetReplacedDisks()) > 0 && !c.ReplaceDisks {
+			return jobspec.ErrReplacesDisks(c.Name, r.GetReplacedDisks())
+		}
 	}
 	namespace := ID{Kind: "namespace", Name: c.Namespace}
 	// The servers judge the job by objects that this plan has yet to write. They check it again then.
@@ -203,6 +206,7 @@ func (h jobs) checkVolumes(ctx context.Context, c *Change, p *Plan) error {
 func (h jobs) write(ctx context.Context, c *Change) error {
 	_, err := h.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{
 		Job: c.spec.(*berthv1.Job), Check: true, CheckRevision: stored[*berthv1.Job](c.Live).GetSpecRevision(), Retry: c.Retry,
+		ReplaceDisks: c.ReplaceDisks,
 	})
 	return err
 }

@@ -27,6 +27,9 @@ const diskDirSuffix = "-machine"
 // DiskDir returns the directory of a task's disks within an allocation's persistent directory.
 func DiskDir(data, task string) string { return filepath.Join(data, task+diskDirSuffix) }
 
+// IsDiskDir reports whether a name has the form of a DiskDir's.
+func IsDiskDir(name string) bool { return strings.HasSuffix(name, diskDirSuffix) }
+
 // TaskDiskDir returns the directory of disks that were created without a persistent directory.
 func TaskDiskDir(taskDir string) string { return filepath.Join(taskDir, "machine") }
 

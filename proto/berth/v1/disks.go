@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 )
 
 const (
 	// DefaultDiskRetention is how long the recycle bin keeps disks unless stateful.recycle is set.
 	DefaultDiskRetention = 7 * 24 * time.Hour
-	// DefaultHostGrace is how long an instance with persistent disks waits for a node that is
-	// down, unless its group sets on_disconnect.lost_after. It is long enough for a reboot.
-	DefaultHostGrace = 10 * time.Minute
+	// UnsizedDiskMiB is what a VM disk counts against quotas if the servers know neither its size nor
+	// that of its image. A tenant's larger image needs a size.
+	UnsizedDiskMiB = 10 << 10
 )
 
 // KeepsDisks reports whether each instance of the named group keeps its disks across allocations.
@@ -88,6 +89,18 @@ func (qemuTraits) disks(t *Task) (all []PersistentDisk) {
 		all = append(all, root)
 	}
 	return all
+}
+
+// DiskMiB returns the size that the task's config declares for a disk, or 0.
+func (x *Task) DiskMiB(name string) uint64 {
+	for _, v := range values(x.GetConfig(), "disks", "disk") {
+		if block := v.GetStructValue(); text(block, "name") == name {
+			size := block.GetFields()["size_mib"]
+			mib, _ := strconv.ParseUint(size.GetStringValue(), 10, 64) // a canonical config has the JSON form of uint64
+			return cmp.Or(mib, uint64(max(size.GetNumberValue(), 0)))
+		}
+	}
+	return 0
 }
 
 // Instance returns the name of the instance that the disk belongs to, such as "db.main[0]", or

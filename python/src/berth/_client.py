@@ -56,12 +56,17 @@ class Client:
         return self._connection.namespace
 
     def submit(
-        self, spec: StrPath | Mapping[str, Any] | models.Job, variables: Mapping[str, object] | None = None
+        self,
+        spec: StrPath | Mapping[str, Any] | models.Job,
+        variables: Mapping[str, object] | None = None,
+        *,
+        replace_disks: bool = False,
     ) -> JobHandle:
         """Submit a job, and return once the servers have stored it.
 
         `spec` is the path of a spec in HCL, JSON or YAML, a mapping in the JSON format of specs, or a Job. `variables`
-        sets those of an HCL spec. The server parses the spec, which therefore cannot read files.
+        sets those of an HCL spec. The server parses the spec, which therefore cannot read files. A version that
+        puts new disks in the place of a VM's existing ones is refused without `replace_disks`.
         """
         if isinstance(spec, str | os.PathLike):
             try:
@@ -75,7 +80,8 @@ class Client:
         parse = Request("POST", "/v1/jobs/parse", body={"text": text, "file": name, "variables": values})
         job = self._connection.call(dict[str, Any], parse)
         job["namespace"] = job.get("namespace") or self.namespace
-        response = self._connection.call(models.RegisterJobResponse, Request("POST", "/v1/jobs", body={"job": job}))
+        body = {"job": job, "replace_disks": True} if replace_disks else {"job": job}
+        response = self._connection.call(models.RegisterJobResponse, Request("POST", "/v1/jobs", body=body))
         return JobHandle(self._connection, job["name"], job["namespace"], response.warnings)
 
     def job(self, name: str, namespace: str = "") -> JobHandle:

@@ -50,6 +50,7 @@ func (a *Service) Feature() feature.Feature {
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkVolumeContents)},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkSharedVolumes)},
 			{Phase: feature.Limit, On: feature.OpAny, Run: checkInstanceVolumes},
+			{Phase: feature.Limit, On: feature.OpAny, Run: chargeJobDisks},
 			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: checkRetainedDisks},
 		},
 		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {

@@ -118,6 +118,7 @@ func (o *object) plan(ctx context.Context, state values, retry bool) (*apply.Cha
 	change, err := o.parse(o.conn.Cluster, state)
 	if err == nil {
 		change.Retry, change.Replace = retry, true // Terraform's plan shows what is removed
+		change.ReplaceDisks = state["replace_disks"] == true
 		_, err = o.conn.Plan(ctx, []*apply.Change{change})
 	}
 	return change, err

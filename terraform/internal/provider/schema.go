@@ -112,8 +112,9 @@ func common(namespaced bool) map[string]schema.Attribute {
 func (o *object) Schema(_ context.Context, _ resource.SchemaRequest, r *resource.SchemaResponse) {
 	if o.isJob() {
 		r.Schema.Attributes = map[string]schema.Attribute{
-			"spec":      schema.StringAttribute{Required: true, Description: "The job spec, in HCL, JSON or YAML."},
-			"variables": schema.MapAttribute{ElementType: types.StringType, Optional: true, Description: "Values of the spec's variables."},
+			"spec":          schema.StringAttribute{Required: true, Description: "The job spec, in HCL, JSON or YAML."},
+			"variables":     schema.MapAttribute{ElementType: types.StringType, Optional: true, Description: "Values of the spec's variables."},
+			"replace_disks": schema.BoolAttribute{Optional: true, Description: "Allow new disks to replace those of the job's VMs, as after a change of image."},
 		}
 	} else {
 		r.Schema.Attributes, r.Schema.Blocks = body(o.kind.Spec.ProtoReflect().Descriptor())

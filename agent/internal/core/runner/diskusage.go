@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/core/store"
 	"github.com/berthd/berth/agent/internal/fleet/diskwatch"
+	"github.com/berthd/berth/internal/storage/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -71,9 +72,9 @@ func (m *Manager) diskLimits() (limits []diskwatch.Alloc) {
 	return limits
 }
 
-// diskLimit returns the allocation's disk limit. A group with VM disks has no limit, because those
-// disks are stored in the allocation directory and are sized separately. With enforce_disk, its
-// containers' layers still have one.
+// diskLimit returns the allocation's disk limit. VMs' files do not count, because their disks are sized
+// separately. A group with VM disks has a limit only with enforce_disk, and if an earlier release has admitted
+// its job, only for its containers' layers.
 func (a *alloc) diskLimit() diskwatch.Alloc {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -81,6 +82,8 @@ func (a *alloc) diskLimit() diskwatch.Alloc {
 	switch limit.Enforce = a.group.GetEnforceDisk(); {
 	case !a.group.HasPersistentDisks():
 		limit.LimitBytes = a.group.GetDiskMib() << 20
+	case limit.Enforce && len(a.job.GetVmDiskMib()) > 0:
+		limit.Skip, limit.LimitBytes = isVMDir(a.group), a.group.GetDiskMib()<<20
 	case limit.Enforce && a.group.HasContainers():
 		limit.Dir, limit.LimitBytes = "", a.group.GetDiskMib()<<20
 	}
@@ -90,6 +93,16 @@ func (a *alloc) diskLimit() diskwatch.Alloc {
 		}
 	}
 	return limit
+}
+
+// isVMDir selects the task directories of a group's VMs, and the directories of persistent disks.
+func isVMDir(g *berthv1.Group) diskwatch.SkipFunc {
+	return func(parent, name string) bool {
+		if parent == "tasks" {
+			return g.TaskNamed(name).HasPersistentDisks()
+		}
+		return persist.IsDiskDir(name) && slices.Contains([]string{"data", "data.part", "data.restore", "restore.part"}, parent)
+	}
 }
 
 // publishLayer makes the writable layer of the current run available to diskLimit.

@@ -33,6 +33,8 @@ const (
 type Alloc struct {
 	ID, Dir    string
 	LimitBytes uint64
+	// Skip selects the directories in Dir that do not count.
+	Skip SkipFunc
 	// Persistent is true if the allocation's data is kept after an eviction. Evicting it frees
 	// little space.
 	Persistent bool
@@ -207,17 +209,17 @@ func (a Alloc) Used(ctx context.Context) (uint64, error) {
 
 func measure(ctx context.Context, a Alloc) (measured, error) {
 	m := measured{Alloc: a}
-	usage := func(dir string) uint64 {
-		size, err := Usage(ctx, dir)
+	usage := func(dir string, skip SkipFunc) uint64 {
+		size, err := Usage(ctx, dir, skip)
 		if errors.Is(err, errTooDeep) { // such a tree could hold any amount
 			m.tooDeep, size = true, max(size, a.LimitBytes+1)
 		}
 		return size
 	}
-	m.inDir = usage(a.Dir)
+	m.inDir = usage(a.Dir, a.Skip)
 	m.used = m.inDir
 	for _, l := range a.Layers {
-		size := usage(l.Dir) + deletedUsage(l.PID)
+		size := usage(l.Dir, nil) + deletedUsage(l.PID)
 		if m.used += size; size > m.inLargest {
 			m.largest, m.inLargest = l, size
 		}

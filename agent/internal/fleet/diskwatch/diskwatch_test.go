@@ -31,11 +31,21 @@ func TestUsageCountsAllocatedBlocksOnce(t *testing.T) {
 		os.WriteFile(dir+"/sparse", nil, 0o600), os.Truncate(dir+"/sparse", 1<<30)); err != nil {
 		t.Fatal(err)
 	}
-	if used, err := Usage(t.Context(), dir); err != nil || used < 512<<10 || used > 700<<10 {
+	if used, err := Usage(t.Context(), dir, nil); err != nil || used < 512<<10 || used > 700<<10 {
 		t.Errorf("Usage = %d, %v; want about 512 KiB", used, err)
 	}
-	if used, err := Usage(t.Context(), dir+"/missing"); err != nil || used != 0 {
+	if used, err := Usage(t.Context(), dir+"/missing", nil); err != nil || used != 0 {
 		t.Errorf("Usage of a missing directory = %d, %v", used, err)
+	}
+}
+
+func TestUsageSkipsSelectedDirectories(t *testing.T) {
+	dir := nested(t, 2, 512)
+	for parent, skipped := range map[string]bool{"directory": true, "other": false} {
+		used, err := Usage(t.Context(), dir, func(p, name string) bool { return p == parent && name == "directory" })
+		if err != nil || used < 512<<10 != skipped {
+			t.Errorf("Usage without %s/directory = %d, %v", parent, used, err)
+		}
 	}
 }
 
@@ -57,7 +67,7 @@ func nested(t *testing.T, depth, kib int) string {
 }
 
 func TestDeepDirectoriesHideNothing(t *testing.T) {
-	if used, err := Usage(t.Context(), nested(t, 420, 4096)); err != nil || used < 4<<20 {
+	if used, err := Usage(t.Context(), nested(t, 420, 4096), nil); err != nil || used < 4<<20 {
 		t.Errorf("Usage with a path above PATH_MAX = %d, %v; want at least 4 MiB", used, err)
 	}
 	f, reason := newFixture(t), ""

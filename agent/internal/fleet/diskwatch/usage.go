@@ -17,20 +17,25 @@ var errTooDeep = fmt.Errorf("the group's disk usage cannot be measured, because 
 
 // Usage returns the bytes allocated below dir, like du -x: it follows no symlinks, stays on one
 // filesystem and counts hard-linked files once. Files that vanish or cannot be read are skipped.
-func Usage(ctx context.Context, dir string) (uint64, error) {
-	s := scan{linked: map[uint64]bool{}}
-	err := s.add(ctx, unix.AT_FDCWD, dir, 0)
+func Usage(ctx context.Context, dir string, skip SkipFunc) (uint64, error) {
+	s := scan{linked: map[uint64]bool{}, skip: skip}
+	err := s.add(ctx, unix.AT_FDCWD, dir, "", 0)
 	return s.used, err
 }
 
+// SkipFunc reports whether a scan omits a directory. It is called only for the directories that the process
+// owns, with their names and those of their parents. It may be nil.
+type SkipFunc func(parent, name string) bool
+
 type scan struct {
+	skip         SkipFunc
 	used, device uint64
 	linked       map[uint64]bool
 }
 
 // add counts a file or a tree. It works relative to the parent directory, because a task can create
 // files whose paths are too long for a system call.
-func (s *scan) add(ctx context.Context, parent int, name string, depth int) error {
+func (s *scan) add(ctx context.Context, parent int, name, parentName string, depth int) error {
 	var st unix.Stat_t
 	if ctx.Err() != nil || unix.Fstatat(parent, name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
 		return ctx.Err()
@@ -40,7 +45,7 @@ func (s *scan) add(ctx context.Context, parent int, name string, depth int) erro
 	}
 	isDir := st.Mode&unix.S_IFMT == unix.S_IFDIR
 	switch {
-	case isDir && st.Dev != s.device:
+	case isDir && (st.Dev != s.device || s.skip != nil && int(st.Uid) == os.Geteuid() && s.skip(parentName, name)):
 		return nil
 	case depth > maxDepth:
 		return errTooDeep
@@ -65,7 +70,7 @@ func (s *scan) add(ctx context.Context, parent int, name string, depth int) erro
 			return nil
 		}
 		for _, child := range names {
-			if err := s.add(ctx, fd, child, depth+1); err != nil {
+			if err := s.add(ctx, fd, child, name, depth+1); err != nil {
 				return err
 			}
 		}

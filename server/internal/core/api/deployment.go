@@ -118,7 +118,7 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 		if err != nil {
 			return registration{}, err
 		}
-		r.revertedTo = to.GetVersion()
+		r.revertedTo, r.replaceDisks = to.GetVersion(), q.GetReplaceDisks()
 		return r, s.a.checkProtectedRevert(ctx, r.job, stored)
 	})
 }

@@ -47,6 +47,9 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		NextScheduled: nextRuns(job),
 	}
 	if resp.GetChanges() {
+		if resp.ReplacedDisks, err = s.a.replacedDisks(ctx, job, stored); err != nil {
+			return nil, err
+		}
 		resp.Warnings = append(resp.Warnings, lineage.Warnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, metal.Warnings(view, job)...)
 		resp.Warnings = append(resp.Warnings, traffic.CanaryWarnings(view, job)...)

@@ -33,10 +33,13 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		sub := &feature.Submission{Op: feature.OpSubmit, View: view, Job: job, Sent: q.GetJob()}
 		if id := q.GetRestoreDiskId(); id != "" {
-			return s.withRestore(ctx, sub, id)
+			r, err := s.withRestore(ctx, sub, id)
+			r.replaceDisks = true // that is the purpose of a restore
+			return r, err
 		}
 		sub.Warnings = inheritedDiskWarnings(view, sub.Stored())
 		r, err := s.admitted(ctx, sub)
+		r.replaceDisks = q.GetReplaceDisks()
 		if q.GetRetry() && r.stored != nil {
 			d := newestDeployment(view, r.stored)
 			r.retry = d.GetJobVersion() == r.stored.GetVersion() && d.GetStatus() == berthv1.Deployment_failed
@@ -71,6 +74,8 @@ type registration struct {
 	updatedBy string
 	// retry is set if an unchanged spec creates a version, which repeats a failed rollout.
 	retry bool
+	// replaceDisks is set if the caller has confirmed that new disks may replace existing ones.
+	replaceDisks bool
 	// warnings are those of admission.
 	warnings []string
 }
@@ -100,6 +105,11 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 		if check && stored.GetSpecRevision() != checkRevision {
 			return nil, revisionConflict(job.GetName(), checkRevision, stored.GetSpecRevision())
 		}
+		if !r.replaceDisks && r.scaling == nil {
+			if err := s.a.checkKeepsDisks(ctx, job, stored); err != nil {
+				return nil, err
+			}
+		}
 		if err := s.a.backend.LimitShare(ctx, job.GetNamespace()); err != nil {
 			return nil, err
 		}
@@ -127,6 +137,7 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 	job, now := proto.CloneOf(r.job), time.Now()
 	clearServerSet(job)
 	job.UnixUser, job.Slurm, job.ByTenant = r.job.GetUnixUser(), r.job.GetSlurm(), r.job.GetByTenant() // set by admission
+	job.VmDiskMib = r.job.GetVmDiskMib()
 	job.Source, job.Restore, job.UpdatedBy = r.job.GetSource(), r.restore, r.updatedBy
 	job.Version, job.RevertedTo = r.stored.GetVersion()+1, r.revertedTo
 	job.SubmitTime, job.ModifiedBy = timestamppb.New(now), s.a.author(ctx)

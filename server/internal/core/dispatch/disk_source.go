@@ -58,8 +58,8 @@ func isUnreachable(n *berthv1.Node) bool {
 	return n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected
 }
 
-// relayFrom relays the disks of predecessor p. If p's node is down, a stateful or protected instance waits
-// indefinitely, and any other instance waits for its grace period.
+// relayFrom relays the disks of predecessor p. If p's node is down, the instance waits for it, unless its
+// group gives the disks up with on_disconnect.lost_after.
 func (s *diskSearch) relayFrom(p *berthv1.Alloc, node *berthv1.Node, persistent bool) error {
 	g := s.job(s.alloc).GroupNamed(s.alloc.GetGroup())
 	switch {
@@ -69,23 +69,19 @@ func (s *diskSearch) relayFrom(p *berthv1.Alloc, node *berthv1.Node, persistent 
 		return problem.New(problem.NotFound, "", "node %s, which had the disks, was removed", p.GetNodeName())
 	case !isUnreachable(node):
 		return s.relay(node, &berthv1.SendDiskOrder{AllocId: p.GetId(), Lineage: s.visited})
-	case g.GetStateful() == nil && !s.view.Job(s.alloc.GetNamespace(), s.alloc.GetJob()).GetProtected() &&
-		time.Since(node.GetStatusTime().AsTime()) >= grace(g.GetOnDisconnect()):
+	case g.GetStateful() == nil && !s.view.Job(s.alloc.GetNamespace(), s.alloc.GetJob()).GetProtected() && givesUp(g.GetOnDisconnect(), node):
 		return problem.New(problem.NotFound, "", "node %s is down; the old disks go to the recycle bin when it returns", node.GetName())
 	}
 	return problem.New(problem.Unavailable, "", "the disks are on node %s, which is down", node.GetName()).
 		WithRemedy("bring the node back, or run berth alloc start-empty %s", s.alloc.GetId())
 }
 
-// grace returns how long after its node went down an instance may be replaced without its disks.
-func grace(p *berthv1.DisconnectPolicy) time.Duration {
-	switch {
-	case p.GetLostAfter() == nil:
-		return berthv1.DefaultHostGrace
-	case p.Replace == nil || p.GetReplace():
-		return 0
+// givesUp reports whether a policy lets an instance start without the disks on a node that is down.
+func givesUp(p *berthv1.DisconnectPolicy, node *berthv1.Node) bool {
+	if p.GetLostAfter() == nil {
+		return false
 	}
-	return p.GetLostAfter().AsDuration()
+	return p.Replace == nil || p.GetReplace() || time.Since(node.GetStatusTime().AsTime()) >= p.GetLostAfter().AsDuration()
 }
 
 func (s *diskSearch) errMissing(id string) error {

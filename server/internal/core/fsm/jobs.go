@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/depends"
 )
 
@@ -66,6 +67,9 @@ func (a *applier) registerJob(cmd *berthv1.JobRegistered) error {
 		return err
 	}
 	if err := depends.Check(a, job); err != nil {
+		return err
+	}
+	if err := volumerules.CheckJobDisks(a, job, stored); err != nil {
 		return err
 	}
 	if err := a.checkRows(cmd.GetPlan().GetRows()); err != nil {

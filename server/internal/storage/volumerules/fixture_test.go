@@ -44,6 +44,10 @@ func world(items ...any) *state.View {
 				tx.PutAlloc(item)
 			case *berthv1.Resource:
 				tx.PutResource(item)
+			case *berthv1.Job:
+				tx.PutJob(item)
+			case *berthv1.Image:
+				tx.PutImage(item)
 			default:
 				panic(item)
 			}

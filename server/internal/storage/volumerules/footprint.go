@@ -27,7 +27,7 @@ func requested(stored, next *berthv1.Volume) uint64 {
 
 // NamespaceMiB returns what counts against a namespace's storage quota.
 func NamespaceMiB(s State, namespace string) uint64 {
-	sum := RetainedMiB(s, namespace) + bytesize.CeilMiB(s.ImageBytes(namespace))
+	sum := ownDiskMiB(s, namespace, "") + bytesize.CeilMiB(s.ImageBytes(namespace))
 	for v := range s.Volumes(namespace) {
 		if !lost(s, v) {
 			sum += Footprint(v)
@@ -59,6 +59,17 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 			}
 		}
 	}
+}
+
+// ownDiskMiB returns the space of a namespace's disks that are not volumes in a pool, or in all if pool is "".
+func ownDiskMiB(s State, namespace, pool string) uint64 {
+	sum := jobDiskMiB(s, namespace, pool)
+	for d := range Retained(s, namespace) {
+		if (pool == "" || pool == LocalPool) && !countsWithJob(s, s.Job(namespace, d.GetJob()), d) {
+			sum += d.GetBytes() >> 20
+		}
+	}
+	return sum
 }
 
 // RetainedMiB returns the total size of the disks in Retained.

@@ -28,9 +28,7 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 	if capacity == 0 || percent == 0 {
 		return nil
 	}
-	if p.Name == LocalPool {
-		used += RetainedMiB(s, namespace)
-	}
+	used += ownDiskMiB(s, namespace, p.Name)
 	for v := range s.Volumes(namespace) {
 		if (PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name) && !lost(s, v) {
 			used += Footprint(v)

@@ -41,6 +41,10 @@ type State interface {
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
 	ProvisionedMiB(pool, nodeID string) uint64
 	ImageBytes(namespace string) uint64
+	ResolveImage(namespace, ref string) *berthv1.Image
+	NodeCount() int
+	Job(namespace, name string) *berthv1.Job
+	Jobs(namespace, start string) iter.Seq[*berthv1.Job]
 }
 
 // Find returns the volume in a pool that has this name, or nil.

@@ -32,7 +32,9 @@ export function Plan({ job, plan, revision, publication, onRun }: Props) {
   const submitted = useRef<Api<"Job">>(null);
   const run = async () => {
     if (publication) await publish(job, publication, true);
-    if (submitted.current !== job) await api.POST("/v1/jobs", { body: { job, check: true, check_revision: revision } });
+    // The dialog has named the disks that are replaced.
+    const body = { job, check: true, check_revision: revision, replace_disks: plan.replaced_disks.length > 0 };
+    if (submitted.current !== job) await api.POST("/v1/jobs", { body });
     submitted.current = job;
     const page = publication ? await publish(job, publication, false) : jobUrl(namespace, job.name);
     onRun();
@@ -42,6 +44,7 @@ export function Plan({ job, plan, revision, publication, onRun }: Props) {
   const stopped = sum(plan.groups.map(totalsOf), (t) => t.replaced + t.removed);
   const preempted = plan.groups.flatMap((g) => g.preemptions).map(allocName);
   const effects = [
+    ...plan.replaced_disks.map((loss) => `This replaces disks that hold data. In ${loss}.`),
     ...(stopped > 0 ? [`This stops or replaces ${plural(stopped, "instance")}.`] : []),
     ...(preempted.length > 0 ? [`This preempts ${preempted.join(", ")}.`] : []),
     ...plan.warnings,

@@ -49,11 +49,9 @@ func (r *reconciler) waitFor(g *group, a *berthv1.Alloc) nodeWait {
 	}
 	wait := r.defaultWait(node)
 	switch {
-	case r.waitsForDisks(a):
+	case r.waitsForDisks(g, a):
 		wait.lostAt = down.Add(indefinitely)
 	case g.spec.GetStateful() != nil:
-	case g.keepsDisks():
-		wait.lostAt = times.Later(wait.lostAt, down.Add(berthv1.DefaultHostGrace))
 	case r.drainDue(a):
 		return nodeWait{}
 	default:
@@ -81,7 +79,11 @@ func (r *reconciler) awaitNode(g *group, a *berthv1.Alloc, lostAt time.Time) boo
 	}
 	r.live++
 	if a.GetStatus() != berthv1.Alloc_unknown {
-		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reasonNodeAway})
+		reason := reasonNodeAway
+		if !g.hasLostAfter() && r.waitsForDisks(g, a) {
+			reason += ": the instance waits for the node, which has its disks"
+		}
+		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reason})
 	}
 	return true
 }

@@ -9,6 +9,12 @@ import (
 // keepsDisks reports whether the group's instances have persistent disks.
 func (g *group) keepsDisks() bool { return g.heads != nil }
 
+// waitsForDisks reports whether an allocation on an unreachable node has disks there, which a replacement
+// would lack. A running instance of a stateful group has its own rules (fencing.go).
+func (r *reconciler) waitsForDisks(g *group, a *berthv1.Alloc) bool {
+	return r.Job.KeepsLocalDisks(a.GetGroup()) && (a.Dormant() || g.spec.GetStateful() == nil)
+}
+
 // followDisks makes an ask the successor of the allocation that has the instance's disks, on the
 // same node where possible. It returns false if the ask must wait for that allocation to stop and
 // free its resources. A gang is placed as a whole, so its members never wait for that.

@@ -34,10 +34,10 @@ func TestVMWaitsForItsHost(t *testing.T) {
 		down time.Duration
 		asks int
 	}{
-		"within the grace period": {nil, 10*time.Minute - time.Second, 0},
-		"after it":                {nil, 10 * time.Minute, 1},
-		"ephemeral":               {func(j *berthv1.Job) { j.Groups[0].Ephemeral = true }, 0, 1},
-		"batch":                   {func(j *berthv1.Job) { j.Type = berthv1.Job_batch }, outageGrace, 1},
+		"after a reboot's time": {nil, 10 * time.Minute, 0},
+		"after a month":         {nil, 720 * time.Hour, 0},
+		"ephemeral":             {func(j *berthv1.Job) { j.Groups[0].Ephemeral = true }, 0, 1},
+		"batch":                 {func(j *berthv1.Job) { j.Type = berthv1.Job_batch }, outageGrace, 1},
 		"lost_after": {func(j *berthv1.Job) {
 			j.Groups[0].OnDisconnect = &berthv1.DisconnectPolicy{LostAfter: durationpb.New(0)}
 		}, 0, 1},

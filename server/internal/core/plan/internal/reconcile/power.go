@@ -97,9 +97,3 @@ func (r *reconciler) reconcilePower(g *group, a *berthv1.Alloc) bool {
 	}
 	return true
 }
-
-// waitsForDisks reports whether an allocation on an unreachable node is a stopped VM with disks
-// there, even one that is to start. A replacement would lack the data.
-func (r *reconciler) waitsForDisks(a *berthv1.Alloc) bool {
-	return a.Dormant() && r.Job.KeepsLocalDisks(a.GetGroup())
-}

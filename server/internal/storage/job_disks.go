@@ -1,0 +1,28 @@
+package storage
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+)
+
+// chargeJobDisks is the admission step that records the sizes of a job's VM disks, and checks them
+// against the quota. The FSM repeats the check, for concurrent submissions.
+func chargeJobDisks(_ context.Context, s *feature.Submission) error {
+	if s.View.FeatureLevel() < volumerules.JobDiskLevel {
+		return nil
+	}
+	sizes := volumerules.DiskSizes(s.View, s.Job, s.Stored())
+	if sizes == nil {
+		return nil
+	}
+	s.Job = proto.CloneOf(s.Job)
+	s.Job.VmDiskMib = sizes
+	next := proto.CloneOf(s.Job)
+	next.Stopped, next.Purge, next.Status = false, false, berthv1.Job_pending // a revert has the fields of a stored version
+	return volumerules.CheckJobDisks(s.View, next, s.Stored())
+}

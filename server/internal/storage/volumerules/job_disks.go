@@ -1,0 +1,148 @@
+package volumerules
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// The VM disks of a job that are not volumes count against the storage quota as volumes do: with their full
+// size, until they go to the recycle bin.
+
+// JobDiskLevel is the feature level from which the VM disks of jobs count against quotas.
+const JobDiskLevel = 5
+
+// maxDiskMiB bounds a disk's size, so that sums cannot overflow.
+const maxDiskMiB = 1 << 32
+
+func diskKey(g *berthv1.Group, d berthv1.PersistentDisk) string {
+	return g.GetName() + "/" + d.Task + "/" + d.Name
+}
+
+// vmDisks returns a group's VM disks that are not volumes.
+func vmDisks(g *berthv1.Group) []berthv1.PersistentDisk {
+	if g.MetalTask() != nil {
+		return nil
+	}
+	return g.PersistentDisks()
+}
+
+// DiskSizes returns Job.vm_disk_mib for the version that follows stored, which may be nil. Disks never
+// shrink, so one that both versions have keeps at least its size.
+func DiskSizes(s State, job, stored *berthv1.Job) (sizes map[string]uint64) {
+	for _, g := range job.GetGroups() {
+		old := stored.GroupNamed(g.GetName())
+		for _, d := range vmDisks(g) {
+			size := g.TaskNamed(d.Task).DiskMiB(d.Name)
+			kept := func(o berthv1.PersistentDisk) bool {
+				return o.Satisfies(d) || o.SameName(d) && g.GetStateful().GetStickyDisk()
+			}
+			if !stored.GetPurge() && stored.KeepsDisks(g.GetName()) && slices.ContainsFunc(vmDisks(old), kept) {
+				size = max(size, diskSize(s, stored, old, d))
+			}
+			if sizes == nil {
+				sizes = map[string]uint64{}
+			}
+			sizes[diskKey(g, d)] = min(cmp.Or(size, imageMiB(s, job.GetNamespace(), d.Image)), maxDiskMiB)
+		}
+	}
+	return sizes
+}
+
+// diskSize returns the size of a disk of a stored job. The jobs of earlier releases have no record of it.
+func diskSize(s State, job *berthv1.Job, g *berthv1.Group, d berthv1.PersistentDisk) uint64 {
+	if size, ok := job.GetVmDiskMib()[diskKey(g, d)]; ok {
+		return size
+	}
+	return min(cmp.Or(g.TaskNamed(d.Task).DiskMiB(d.Name), imageMiB(s, job.GetNamespace(), d.Image)), maxDiskMiB)
+}
+
+// imageMiB returns the size of a disk that has an image and no size of its own.
+func imageMiB(s State, namespace, ref string) uint64 {
+	if image := s.ResolveImage(namespace, ref); image != nil {
+		return bytesize.CeilMiB(max(image.GetVirtualSize(), image.GetSize()))
+	}
+	return berthv1.UnsizedDiskMiB
+}
+
+// jobDisks returns the space of a job's VM disks by pool. job may be nil.
+func jobDisks(s State, job *berthv1.Job) (byPool map[string]uint64) {
+	for _, g := range job.GetGroups() {
+		for _, d := range vmDisks(g) {
+			if byPool == nil {
+				byPool = map[string]uint64{}
+			}
+			byPool[cmp.Or(d.Storage, LocalPool)] += instancesWithDisks(s, job, g) * diskSize(s, job, g, d)
+		}
+	}
+	return byPool
+}
+
+// instancesWithDisks returns how many instances of a group can have their disks at one time.
+func instancesWithDisks(s State, job *berthv1.Job, g *berthv1.Group) uint64 {
+	running := !job.GetStopped() && job.GetStatus() != berthv1.Job_dead
+	switch n := scheduler.GroupSize(job, g); {
+	case job.IsParent() || job.GetPurge() || !running && !job.KeepsDisks(g.GetName()):
+		return 0
+	case job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch:
+		return uint64(s.NodeCount())
+	case g.GetMaxParallel() > 0 && !job.KeepsDisks(g.GetName()):
+		return min(uint64(n), uint64(g.GetMaxParallel()))
+	default:
+		return uint64(n + scheduler.Share(g.GetUpdate().GetCanary(), scheduler.GroupCount(g), 0))
+	}
+}
+
+// jobDiskMiB returns the space of the VM disks of a namespace's jobs in a pool, or in all if pool is "".
+func jobDiskMiB(s State, namespace, pool string) (sum uint64) {
+	if s.FeatureLevel() < JobDiskLevel {
+		return 0
+	}
+	for job := range s.Jobs(namespace, "") {
+		for name, mib := range jobDisks(s, job) {
+			if pool == "" || pool == name {
+				sum += mib
+			}
+		}
+	}
+	return sum
+}
+
+// countsWithJob reports whether retained disks are those of a stopped instance, which jobDisks includes.
+func countsWithJob(s State, job *berthv1.Job, d *berthv1.RetainedDisk) bool {
+	g, owner := job.GroupNamed(d.GetGroup()), s.Alloc(d.GetId())
+	return s.FeatureLevel() >= JobDiskLevel && d.GetJob() == job.GetName() && len(vmDisks(g)) > 0 &&
+		owner != nil && !owner.GetCanary() && uint64(d.GetIndex()) < instancesWithDisks(s, job, g)
+}
+
+// CheckJobDisks returns an error if the VM disks that job adds to those of stored, which may be nil, exceed the
+// namespace's quota. A job that adds none is accepted even if the namespace is above its quota.
+func CheckJobDisks(s State, job, stored *berthv1.Job) error {
+	after := jobDisks(s, job)
+	if len(after) == 0 || s.FeatureLevel() < JobDiskLevel {
+		return nil
+	}
+	before, namespace := jobDisks(s, stored), job.GetNamespace()
+	for d := range Retained(s, namespace) {
+		if countsWithJob(s, job, d) && !countsWithJob(s, stored, d) { // a scale-up takes these disks back
+			after[LocalPool] -= min(after[LocalPool], d.GetBytes()>>20)
+		}
+	}
+	var total uint64
+	var err error
+	for _, pool := range slices.Sorted(maps.Keys(after)) {
+		more := after[pool] - min(after[pool], before[pool])
+		total, err = total+more, cmp.Or(err, checkShare(s, namespace, PoolNamed(s, pool), more))
+	}
+	if err = cmp.Or(checkQuota(s, namespace, total), err); err == nil {
+		return nil
+	}
+	return problem.New(problem.Exhausted, "job.groups", "the disks of the job's VMs do not fit: %s", problem.From(err).Reason).
+		WithRemedy("set smaller sizes or a lower count, delete volumes or purge stopped jobs, or ask an operator to raise the quota of storage; "+
+			"a disk without a size whose image is not a cluster image counts as %d MiB", berthv1.UnsizedDiskMiB)
+}
