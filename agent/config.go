@@ -86,8 +86,8 @@ type Config struct {
 	// SecretsDir holds the tasks' secrets. By default it is under /run if that is memory-backed,
 	// and otherwise under DataDir.
 	SecretsDir string
-	// Backups lists the locations for VM backups: absolute directories, and URLs of HTTP servers
-	// that support PUT. The first is the default.
+	// Backups lists the absolute directories and the URLs to which earlier releases wrote VM backups. They
+	// are only read. The first is the default.
 	Backups []string
 	// Egress is the access policy for artifact and backup URLs.
 	Egress *egress.Policy

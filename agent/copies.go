@@ -22,6 +22,5 @@ func (a *Agent) copies(m *runner.Manager) (access.Copies, error) {
 		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "creating the directory for disk copies: %w", err)
 	}
 	backups := &backup.Keeper{Places: a.cfg.Backups, Temp: temp, Cache: a.backupCache(), Egress: a.cfg.Egress}
-	backups.Tidy()
 	return access.Copies{Backups: backups, Retain: m.RetainDisks, Driver: func(name string) drivers.Driver { return a.drivers[name] }}, nil
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/fleet/checkfiles"
 	"github.com/berthd/berth/internal/lib/startup"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -228,6 +229,9 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	}
 	if dir := checkfiles.Dir(); dir != "" {
 		n.Attributes[berthv1.AttributeCheckFiles] = dir
+	}
+	if len(a.cfg.Backups) > 0 {
+		n.Attributes[storagekind.AttributeDestinations] = "true"
 	}
 	if a.cfg.Region != "" {
 		n.Attributes[inventory.AttrRegion] = a.cfg.Region

@@ -2,6 +2,7 @@ package command
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -54,7 +55,7 @@ func (b *fakeBackups) BackupAlloc(r *berthv1.BackupAllocRequest, s berthv1.Backu
 		return err
 	}
 	made := &berthv1.Backup{
-		Id: "b" + strconv.Itoa(len(b.backups)+1), Machine: "default/web.web[0]/server", Time: timestamppb.New(time.Now()),
+		Id: "b" + strconv.Itoa(len(b.backups)+1), Machine: "default/web.web[0]/server", Time: timestamppb.New(time.Now()), Target: "offsite",
 		Disks: []*berthv1.BackupDisk{{Name: "root", Size: 3 << 20}},
 	}
 	if len(b.backups) == 0 || r.GetFull() {
@@ -76,6 +77,13 @@ func (b *fakeBackups) ListStoredBackups(context.Context, *berthv1.ListStoredBack
 		r.Backups = append(r.Backups, &berthv1.StoredBackup{Id: one.GetId(), Kind: "vm", Target: "offsite", Namespace: "default", Name: "web.web[0]/server"})
 	}
 	return r, nil
+}
+
+func (b *fakeBackups) DeleteBackups(_ context.Context, r *berthv1.DeleteBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {
+	b.backups = slices.DeleteFunc(b.backups, func(one *berthv1.Backup) bool {
+		return r.GetTarget() == one.GetTarget() && slices.Contains(r.GetIds(), one.GetId())
+	})
+	return &berthv1.ListStoredBackupsResponse{}, nil
 }
 
 func (b *fakeBackups) VerifyBackup(r *berthv1.BackupRef, s berthv1.BackupService_VerifyBackupServer) error {

@@ -75,7 +75,7 @@ type Agent struct {
 	PluginDir string            `cfg:"plugin_dir" check:"path" doc:"Directory of driver plugins, which are executables named berth-driver-<name>."`
 	Drivers   []string          `cfg:"drivers" check:"name" doc:"Built-in drivers to enable. Default: container, exec and qemu."`
 	MaxDead   int               `cfg:"max_dead_allocs" check:"between 0 and 100000" doc:"Number of terminal allocations whose directories are kept. Default 50."`
-	Backups   []string          `cfg:"backups" check:"path or url" doc:"Destinations for VM backups: host directories, and URLs that accept PUT. Backups use the first destination unless -place selects another. Default: none, or a directory in data_dir with -dev."`
+	Backups   []string          `cfg:"backups" check:"path or url" doc:"Host directories and URLs to which earlier releases wrote VM backups. Those backups can be listed and restored; new ones go to a backup_target. Default: none, or with -dev the directory backups in data_dir, if it exists."`
 	Storage   map[string]string `cfg:"storage" doc:"Shared storage that other hosts also mount, by name: { fast = \"/mnt/fast\" }. VMs with disks on it restart on another host if this one fails."`
 	Disk      Disk              `cfg:"disk" doc:"Disk size enforcement and disk pressure on the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"Resources reserved for the operating system."`

@@ -3,6 +3,7 @@ package daemon
 import (
 	"maps"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -50,7 +51,7 @@ func (d *daemon) newAgent() error {
 		return err
 	}
 	backups := cfg.Agent.Backups
-	if len(backups) == 0 && d.opts.Dev {
+	if _, err := os.Stat(filepath.Join(dir, "backups")); err == nil && len(backups) == 0 && d.opts.Dev {
 		backups = []string{filepath.Join(dir, "backups")}
 	}
 	a, err := agent.New(agent.Config{

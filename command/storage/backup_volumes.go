@@ -22,7 +22,7 @@ import (
 func RestoreBackupDisk(ctx context.Context, a *cli.App, c *client.Client, cmd *cobra.Command, ref *berthv1.BackupRef, disk string) error {
 	name := cmd.Flag("to").Value.String()
 	if name == "" || cmd.Flags().Changed("job") {
-		return cli.UsageError(cmd, "-disk needs -to, and excludes -job")
+		return cli.UsageError(cmd, "with -disk, -pool needs -to, and -job does not apply")
 	}
 	f := progress.New(a)
 	err := f.Follow(c.Backups.RestoreBackupVolumes(ctx, &berthv1.RestoreBackupVolumesRequest{

@@ -99,7 +99,7 @@ func PrintVolumes(a *cli.App, list []*berthv1.Volume) {
 			for _, claim := range v.GetClaims() {
 				users = append(users, claim.GetAllocName())
 			}
-			return []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), kind, cmp.Or(v.GetNodeName(), "-"), ui.Status(v.GetStatus().String()),
+			return []any{v.GetName(), cmp.Or(v.GetNamespace(), "*"), kind, cmp.Or(v.GetNodeName(), "-"), ui.Status(volumeStatusText(v)),
 				cmp.Or(x.GetPool(), "-"), optionalMiB(x.GetSizeMib()), optionalMiB(x.GetUsedMib()), ui.Ago(x.GetLastBackup().GetCreateTime()), strings.Join(users, " ")}
 		},
 	}.Print(a, list)
@@ -122,10 +122,19 @@ func volumeStatus(a *cli.App) *cobra.Command {
 	return cmd
 }
 
+// volumeStatusText returns a volume's status for display. The API has "creating" for a new one that is being restored.
+func volumeStatusText(v *berthv1.Volume) string {
+	if v.GetState().GetRestore().Unfinished() {
+		return berthv1.Volume_restoring.String()
+	}
+	return v.GetStatus().String()
+}
+
 func printVolume(a *cli.App, v *berthv1.Volume) {
-	a.Printf("%s  %s volume  %s\n", a.Paint(ui.Bold, v.GetName()), v.GetType(), v.GetStatus())
+	a.Printf("%s  %s volume  %s\n", a.Paint(ui.Bold, v.GetName()), v.GetType(), volumeStatusText(v))
 	field := a.Fields(8)
 	field("Reason", v.GetStatusReason())
+	field("Restore", RestoreDetails(v.GetState().GetRestore(), v.GetStatusReason())...)
 	field("Warning", cmp.Or(v.GetState().GetContentWarning(), v.GetState().GetSizeWarning()))
 	if v.GetSpec() != nil {
 		printPoolVolume(field, v)

@@ -4,20 +4,20 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 func vmBackups(a *cli.App) *cobra.Command {
 	return a.Group("backup", "Manage backups of a VM", "Backups go to a backup_target resource, which an operator declares. They are incremental and encrypted.",
-		byName.BackupCreate(a), byName.BackupList(a), byName.BackupVerify(a), byName.BackupRestore(a), vmBackupAttach(a), vmBackupSchedule(a))
+		byName.BackupCreate(a), byName.BackupList(a), byName.BackupVerify(a), byName.BackupRestore(a), vmBackupCancel(a), vmBackupDelete(a), vmBackupAttach(a), vmBackupSchedule(a))
 }
 
 // checkVMHasBackup returns an error if the command's VM is known to lack a backup. The restore reports other faults.
@@ -32,6 +32,47 @@ func checkVMHasBackup(ctx context.Context, a *cli.App, c *client.Client, ref *be
 		return problem.New(problem.NotFound, "", "VM %s has no backups", a.VM.GetName()).WithRemedy("create one with: %s", Hint(a, "backup create", a.VM))
 	}
 	return problem.New(problem.NotFound, "", "VM %s has no backup %q", a.VM.GetName(), ref.GetId()).WithRemedy("see %s", Hint(a, "backup list", a.VM))
+}
+
+func vmBackupDelete(a *cli.App) *cobra.Command {
+	var place string
+	cmd := vmLeaf(a, "delete VM BACKUP...", "Permanently delete backups of a VM", storage.DeleteHelp+" For those of a deleted VM, use berth backup delete.",
+		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, ids []string) error {
+			if err := checkPlaced(a, vm); err != nil {
+				return err
+			}
+			r, err := c.Backups.ListBackups(ctx, &berthv1.BackupRef{AllocId: vm.GetAllocId(), Task: vm.GetTask(), Place: place})
+			if err != nil {
+				return err
+			}
+			var selected []*berthv1.StoredBackup
+			for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
+				b, err := deletableBackup(a, vm, r.GetBackups(), id)
+				if err != nil {
+					return err
+				}
+				selected = append(selected, &berthv1.StoredBackup{Kind: "vm", Namespace: vm.GetNamespace(), Name: vm.GetName(), Target: b.GetTarget(), SourceId: b.GetVmId(), Id: id})
+			}
+			return storage.DeleteBackups(ctx, a, c, selected)
+		})
+	registerTarget(cmd, &place)
+	a.WithYes(cmd)
+	return a.WithOutput(cmd)
+}
+
+// deletableBackup returns the backup with an ID, if it is the VM's own and is at a target.
+func deletableBackup(a *cli.App, vm *berthv1.VMInfo, all []*berthv1.Backup, id string) (*berthv1.Backup, error) {
+	switch i := slices.IndexFunc(all, func(b *berthv1.Backup) bool { return b.GetId() == id }); {
+	case i < 0:
+		return nil, problem.New(problem.NotFound, "", "VM %s has no backup %q", vm.GetName(), id).WithRemedy("see %s", Hint(a, "backup list", vm))
+	case all[i].GetOtherVm() || all[i].GetForeign():
+		return nil, problem.New(problem.Conflict, "", "backup %s belongs to another VM with the same name", id).
+			WithRemedy("to delete it anyway, run %s %s", problem.Command("berth backup delete"), id)
+	case all[i].GetTarget() == "":
+		return nil, problem.New(problem.Unsupported, "", "backup %s is at a destination of the node, which Berth only reads", id).WithRemedy("ask an operator to delete its files")
+	default:
+		return all[i], nil
+	}
 }
 
 func vmBackupAttach(a *cli.App) *cobra.Command {
@@ -56,8 +97,7 @@ func vmBackupAttach(a *cli.App) *cobra.Command {
 			if at < 0 {
 				return problem.New(problem.NotFound, "DISK", "backup %s has no disk %q at a backup target", b.GetId(), args[0]).WithRemedy("see %s", Hint(a, "disk list", vm))
 			}
-			target := cmp.Or(strings.TrimPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix), vm.GetBackup().GetTarget())
-			q := &berthv1.EditVMRequest{AddDisks: []*berthv1.VMDisk{{Name: disk, Restore: b.Files()[at].GetRestore(), BackupTarget: target, ReadOnly: true}}}
+			q := &berthv1.EditVMRequest{AddDisks: []*berthv1.VMDisk{{Name: disk, Restore: b.Files()[at].GetRestore(), BackupTarget: b.GetTarget(), ReadOnly: true}}}
 			if err := editVM(ctx, a, c, vm, q, &f); err != nil {
 				return err
 			}

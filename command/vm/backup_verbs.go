@@ -12,7 +12,6 @@ import (
 	"github.com/berthd/berth/command/internal/progress"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
-	"github.com/berthd/berth/command/workload/follow"
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -30,7 +29,7 @@ func (s Subject) BackupCreate(a *cli.App) *cobra.Command {
 				return err
 			}
 			for _, disk := range f.Backup.GetOmittedDisks() {
-				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume; an encrypted volume needs a backup target", disk)})
+				a.Warn([]string{fmt.Sprintf("the backup does not include disk %q, which is a volume that its driver cannot read", disk)})
 			}
 			return a.Show(f.Backup, func() {
 				kind := "incremental from " + f.Backup.GetParent()
@@ -43,7 +42,7 @@ func (s Subject) BackupCreate(a *cli.App) *cobra.Command {
 				}
 			})
 		})
-	registerPlace(cmd, &req.Place)
+	registerTarget(cmd, &req.Place)
 	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
 	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 	cmd.Flags().BoolVar(&req.SkipSnapshots, "skip-snapshots", false, "omit the VM's snapshots")
@@ -58,15 +57,10 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 	return bytes
 }
 
-// registerPlace adds the flags that select where backups are stored.
-func registerPlace(cmd *cobra.Command, place *string) {
-	cmd.Flags().StringVar(place, "place", "", "backup destination: a `directory or URL` listed in the node's agent.backups (default: the backup block's target, the first listed, or the target default)")
-	registerTarget(cmd, place)
-}
-
 // registerRef adds the flags that select a set of backups. A VM's name leaves only their place open.
 func (s Subject) registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
-	registerPlace(cmd, &ref.Place)
+	cmd.Flags().StringVar(&ref.Place, "place", "", "`directory or URL` in the node's agent.backups, for the backups of earlier releases (default: the target, and the first listed)")
+	registerTarget(cmd, &ref.Place)
 	if s == ByAlloc {
 		cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default: the allocation's node)")
 		cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default: the allocation's VM)")
@@ -134,13 +128,15 @@ func printBackups(a *cli.App, backups []*berthv1.Backup) {
 	}.Print(a, backups)
 }
 
-// backupNote marks a backup that only shares the name of the VM in question.
+// backupNote marks a backup that only shares the name of the VM in question, or is not at a target.
 func backupNote(b *berthv1.Backup) string {
 	switch {
 	case b.GetForeign():
 		return "other cluster or namespace"
 	case b.GetOtherVm():
 		return "other VM"
+	case b.GetTarget() == "":
+		return "node destination"
 	}
 	return ""
 }
@@ -164,68 +160,5 @@ func (s Subject) BackupVerify(a *cli.App) *cobra.Command {
 		})
 	s.registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	return a.WithOutput(cmd)
-}
-
-// BackupRestore returns the verb restore for the backups of a VM.
-func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
-	var w follow.WatchFlags
-	var job string
-	ref := &berthv1.BackupRef{}
-	var cmd *cobra.Command
-	cmd = s.verb(a, "restore", "", "Restore a VM from a backup",
-		"Overwrites the VM's disks, UEFI variables, TPM state and virtual hardware, and restarts it. A stopped VM stays off. To restore a copy instead, use berth vm clone -backup. For a deleted VM, use berth vm recover.", &ref.Task,
-		func(ctx context.Context, c *client.Client, args []string) error {
-			if err := setSource(ref, args); err != nil {
-				return err
-			}
-			if cmd.Flags().Changed("disk") { // only berth backup restore has the flag
-				return storage.RestoreBackupDisk(ctx, a, c, cmd, ref, cmd.Flag("disk").Value.String())
-			}
-			if job != "" {
-				return restoreAsJob(ctx, a, c, ref, job, &w)
-			}
-			if ref.GetAllocId() == "" || ref.GetNode() != "" {
-				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
-			}
-			if err := checkUnprotected(a, "restore"); err != nil {
-				return err
-			}
-			if err := checkVMHasBackup(ctx, a, c, ref); err != nil {
-				return err
-			}
-			storage.WarnAllocDisks(ctx, a, c, ref.GetAllocId(), ref.GetTask(), "replaces")
-			a.Warn(restoreWarnings(ctx, c, ref))
-			if err := a.Confirm("Replace the disks of %s and its snapshots with the backup?", cli.Named(a, args[0])); err != nil {
-				return err
-			}
-			if a.VM != nil { // the verification of a volume reports no progress
-				a.Note("Verifying and restoring the backup of %s. This can take several minutes.", a.VM.GetName())
-			}
-			f := progress.New(a)
-			err := f.Follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
-				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
-			}))
-			if err == nil {
-				err = awaitRevertedSettings(ctx, a, c)
-			}
-			if err != nil {
-				return err
-			}
-			return a.Show(f.Backup, func() {
-				if alloc, _, _ := storage.AllocAndJob(ctx, c, args[0]); alloc.Stopped() {
-					a.Printf("Restored the disks of %s from backup %s. The VM stays stopped.\n", cli.Named(a, args[0]), f.Backup.GetId())
-				} else {
-					a.Printf("Restarted %s with the disks of backup %s.\n", cli.Named(a, args[0]), f.Backup.GetId())
-				}
-			})
-		})
-	s.registerRef(cmd, ref)
-	registerBackupID(cmd, ref)
-	a.WithYes(cmd)
-	if s == ByAlloc {
-		cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
-		w.Register(cmd)
-	}
 	return a.WithOutput(cmd)
 }

@@ -36,7 +36,7 @@ func restoreWarnings(ctx context.Context, c *client.Client, ref *berthv1.BackupR
 		for _, d := range t.VolumeDisks() {
 			switch {
 			case ref.GetTask() != "" && t.GetName() != ref.GetTask(), storage.IsReadOnlyClaim(job.GroupNamed(alloc.GetGroup()), d.Volume):
-			case backup.GetDriver() != "" && backup.VolumeDisk(d.Name) == nil:
+			case backup.GetDriver() != "" && !hasDisk(backup, d.Name):
 				warnings = append(warnings, fmt.Sprintf("disk %q is not in the backup, and keeps its content", d.Name))
 			case slices.Contains(backup.GetOmittedDisks(), d.Name):
 				warnings = append(warnings, fmt.Sprintf("disk %q keeps its content: its volume is not the one in the backup, or another workload uses it", d.Name))

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
@@ -80,6 +81,7 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 	a.Printf("%s  %s\n", a.Paint(ui.Bold, vm.GetName()), a.Status(vm.GetState()))
 	field := a.Fields(10)
 	field("Reason", vm.GetReason())
+	field("Restore", storage.RestoreDetails(vm.GetRestore(), vm.GetReason())...)
 	field("Size", strings.TrimPrefix(vm.GetSize()+": "+formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus()), ": "))
 	field("Image", vm.GetImage())
 	field("ISO", vm.GetIso())

@@ -77,10 +77,13 @@ func vmDelete(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if vm.GetRestore().GetPhase() == berthv1.RestoreStatus_writing && vm.GetKind() != "job" {
+				a.Warn([]string{"this ends the restore, and leaves these volumes half-written: " + strings.Join(vm.GetRestore().GetVolumes(), ", ")})
+			}
 			if err := a.Confirm("Delete %s?", deletedWith(vm)); err != nil {
 				return err
 			}
-			if force && vm.GetAllocId() != "" && !vm.GetProtected() && vm.GetState() != berthv1.VMUnknown { // a protected VM is refused below
+			if force && vm.GetAllocId() != "" && !vm.GetProtected() && vm.GetState() != berthv1.VMUnknown && endRestore(ctx, c, vm) { // a protected VM is refused below
 				if err := cutPower(ctx, a, c, vm); err != nil {
 					return err
 				}
@@ -152,7 +155,8 @@ func leftovers(a *cli.App, vm *berthv1.VMInfo, task *berthv1.Task) (lines []stri
 
 // recoverable reports whether a VM of the kind vm has a finished disk of its own, which keeps its definition.
 func recoverable(vm *berthv1.VMInfo) bool {
-	return vm.GetState() != berthv1.VMCreating && !creationFailed(vm) && slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return !d.GetAttached() })
+	creating := vm.GetState() == berthv1.VMCreating || vm.GetState() == berthv1.VMRestoring && vm.GetRestore().GetPhase() == berthv1.RestoreStatus_creating
+	return !creating && !creationFailed(vm) && slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return !d.GetAttached() })
 }
 
 // creationFailed reports whether the disks of a new VM cannot be created.

@@ -93,6 +93,8 @@ func watchPower(ctx context.Context, a *cli.App, c *client.Client, ordered *bert
 		switch {
 		case current.GetNextAlloc() != "":
 			req = &berthv1.GetAllocRequest{AllocId: current.GetNextAlloc()}
+		case current.GetRestore().Incomplete() && !ordered.PoweredOff():
+			return nil, problem.New(problem.Conflict, "", "%s cannot start: %s", cli.Named(a, current.Name()), current.GetRestore().GetSummary()).WithRemedy("%s", hint)
 		case current.PoweredOff() != ordered.PoweredOff():
 			return nil, problem.New(problem.Conflict, "", "the power state of %s was changed again", cli.Named(a, current.Name())).WithRemedy("%s", hint)
 		case state == berthv1.PowerStopped, state == "" && !current.PoweredOff() && current.Wanted() && current.GetStatus() == berthv1.Alloc_running:

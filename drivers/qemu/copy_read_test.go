@@ -213,17 +213,6 @@ func TestBackupAtTarget(t *testing.T) {
 	}
 }
 
-func TestBackupOfVolumeAtDestination(t *testing.T) {
-	v := setUp(t).targetVM(8)
-	v.keeper = &agenttest.BackupKeeper{Places: []string{t.TempDir()}, Temp: t.TempDir()}
-	first, _ := v.backUp()
-	v.change()
-	if second, _ := v.backUp(); second.GetParent() != first.GetId() {
-		t.Errorf("the second backup is full: %v", second)
-	}
-	v.wantRestorable()
-}
-
 // wantRestorable checks that the newest backup has the content of the volume.
 func (v *targetVM) wantRestorable() {
 	volumes, err := v.keeper.Volumes(v.Context(), "", targetVMName, "")

@@ -48,7 +48,6 @@ type serverHost struct {
 
 // agentHost is an agent's host. Its disk and tasks outlive the process.
 type agentHost struct {
-	backups   []string            // backup locations
 	configure func(*agent.Config) // may be nil
 
 	c      *cluster
@@ -172,7 +171,6 @@ func (a *agentHost) start() {
 		DataDir: filepath.Join(a.dir, "data"), Name: a.name, Root: a.root(), Address: "127.0.0.1",
 		Drivers: append([]drivers.Driver{slowShrinkDriver{mock.New(a.host)}}, a.extra...), Logger: a.c.log.With("host", a.name),
 		Dialer: a.c.fabric.dialer(a.name), SecretsDir: filepath.Join(a.dir, "secrets"),
-		Backups: a.backups,
 	}
 	for _, s := range a.c.servers {
 		cfg.Servers = append(cfg.Servers, s.name)

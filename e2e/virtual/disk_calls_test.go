@@ -13,7 +13,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -98,8 +100,8 @@ var callRules = map[string]callRule{
 	"BackupService/CaptureImages": {harmless: "only reads disks"},
 
 	"BackupService/RestoreBackupVolumes": {harmless: "only creates volumes"},
-	"BackupService/DeleteBackups":        {harmless: "deletes only backups"},
-	"BackupService/CancelRestore":        {harmless: "concerns only volumes"},
+	"BackupService/CancelRestore":        {harmless: "concerns only volumes; see TestStalledRestore"},
+	"BackupService/DeleteBackups":        {harmless: "changes no disk"},
 	"BackupService/AdoptBackups":         {harmless: "changes no backup"},
 	"BackupService/VerifyBackupTarget":   {harmless: "changes no backup"},
 
@@ -313,9 +315,22 @@ func lastFrame(stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) 
 	return nil, err
 }
 
+// needTarget declares the default backup target, unless it exists. restic is simulated.
+func (v *markedVM) needTarget() {
+	if v.leader().proc.Store().View().Resource(storagekind.DefaultTargetRef()) != nil {
+		return
+	}
+	simulateRestic(v.t)
+	password := &berthv1.Variable{Name: "backups", Items: map[string]string{"password": "secret"}}
+	v.must(berthv1.NewVariableServiceClient(v.conn()).SetVariable(v.t.Context(), &berthv1.SetVariableRequest{Variable: password}))
+	spec := resource.Encode(&berthv1.BackupTarget{Location: v.t.TempDir(), Credentials: "default/backups", Verify: "never"})
+	v.must(berthv1.NewResourceServiceClient(v.conn()).SetResource(v.t.Context(), &berthv1.SetResourceRequest{Kind: "backup_target", Name: "default", Spec: spec}))
+}
+
 // backUpAndDamage backs up the VM and then overwrites its disks.
 func (v *markedVM) backUpAndDamage() (berthv1.BackupServiceClient, *berthv1.BackupRef) {
 	a, h := v.find(berthv1.Alloc_running)
+	v.needTarget()
 	backups, good := berthv1.NewBackupServiceClient(v.conn()), v.marker
 	f, err := lastFrame(backups.BackupAlloc(v.t.Context(), &berthv1.BackupAllocRequest{AllocId: a.GetId()}))
 	v.must(f, err)

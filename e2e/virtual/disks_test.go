@@ -76,7 +76,7 @@ func newMarkedVM(t *testing.T, seed uint64, sticky bool) *markedVM {
 	v.group, v.task = "g", "t"
 	for _, a := range v.agents {
 		a.crash()
-		a.extra, a.backups = []drivers.Driver{fileVM{mock.New(a.host), filepath.Join(a.dir, "data")}}, []string{t.TempDir()}
+		a.extra = []drivers.Driver{fileVM{mock.New(a.host), filepath.Join(a.dir, "data")}}
 		a.start()
 	}
 	return v

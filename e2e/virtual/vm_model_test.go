@@ -72,6 +72,7 @@ var vmOperations = []struct {
 	{"clone a snapshot", (*vmModel).cloneSnapshot},
 	{"back up", (*vmModel).backUpVM},
 	{"restore in place", (*vmModel).restoreInPlace},
+	{"restore one disk in place", (*vmModel).restoreDisk},
 	{"restore a copy", (*vmModel).restoreCopy},
 	{"add a disk", (*vmModel).addDisk},
 	{"delete, and create again", func(m *vmModel, name string, _ vmState) { m.deleteVM(name); m.createVM("", vmState{}) }},
@@ -341,6 +342,17 @@ func (m *vmModel) restoreInPlace(name string, _ vmState) {
 	}
 	m.change(m.vms.with(name, vm), func(ctx context.Context) error {
 		return errOf(lastFrame(berthv1.NewBackupServiceClient(m.conn()).RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{AllocId: id, Id: b.ref.GetId()})))
+	})
+}
+
+func (m *vmModel) restoreDisk(name string, _ vmState) {
+	b := m.backupOf(name)
+	vm, id := m.vms[name], m.info(name).GetAllocId()
+	vm.disks = maps.Clone(vm.disks)
+	vm.disks["data"] = b.disks["data"]
+	m.change(m.vms.with(name, vm), func(ctx context.Context) error {
+		q := &berthv1.RestoreAllocRequest{AllocId: id, Id: b.ref.GetId(), Disks: []string{"data"}}
+		return errOf(lastFrame(berthv1.NewBackupServiceClient(m.conn()).RestoreAlloc(ctx, q)))
 	})
 }
 

@@ -67,6 +67,8 @@ var volumeRules = map[string]volumeRule{
 
 	"BackupService/AdoptBackups":       modelledBy(volumeOperation{"adopt backups", (*volumeModel).adopt}),
 	"BackupService/VerifyBackupTarget": modelledBy(volumeOperation{"verify the target", (*volumeModel).verifyTarget}),
+	"BackupService/CancelRestore":      {harmless: "exercised by TestStalledRestore"},
+	"BackupService/DeleteBackups":      {harmless: "exercised by TestDeleteBackups"},
 	"BackupService/BackupAlloc":        vmDisks, "BackupService/RestoreAlloc": vmDisks, "BackupService/StageBackup": vmDisks,
 	"BackupService/VerifyBackup": vmDisks, "BackupService/CaptureImages": vmDisks, "BackupService/RestoreBackupVolumes": vmDisks,
 

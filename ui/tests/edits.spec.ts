@@ -124,7 +124,7 @@ test("a dialog does not undo another user's change", async ({ page }) => {
     berth("namespace", "apply", "lab", "-quota", "cpu=32,best_effort_cpu=2,best_effort_memory=1GiB");
     await expect(page.locator("td", { hasText: "32 CPU" })).toBeVisible();
   });
-  await expect(page.getByRole("alert")).toContainText("Another user has changed this");
+  await expect(page.getByRole("alert")).toContainText("This has changed since");
   await button(page, "Cancel").click();
   const before = await call(page, "GET", "/v1/namespaces/lab");
   await describe();

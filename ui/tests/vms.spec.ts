@@ -148,6 +148,10 @@ test("back it up to a second target, and restore it in three ways", async ({ pag
     );
     await shot(page, "vm-restore");
   });
+  await act(page, backups, "Restore", async (d) => {
+    await choose(d, "Disk", "data");
+    await expect(d).toContainText("overwrites only disk data (volume db.data).");
+  });
   await act(page, backups, "Recover files", (d) => choose(d, "Disk", "data"));
   await act(page, backups, "Restore as copy", async (d) => {
     await fill(d, { "Name of the new VM": "copy" });
@@ -168,6 +172,9 @@ test("back it up to a second target, and restore it in three ways", async ({ pag
   await button(backups, "Restore").click();
   await expect(page.getByRole("dialog")).toContainText("disk data (volume db.data), and any UEFI");
   await expect(page.getByRole("dialog")).toContainText("kept: disk old (attached volume other)");
+  await button(page, "Cancel").click();
+  await confirm(page, backups, "Delete", "from target offsite");
+  await expect(backups).toContainText("The VM has no backups.");
 });
 
 test("export a disk, and create a VM from a template", async ({ page }) => {

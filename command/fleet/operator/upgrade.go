@@ -30,6 +30,7 @@ func (a *app) upgradeCheck() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			checkDestinations(ctx, c, report)
 			if err := a.Show(report, func() { a.printUpgradeReport(report) }); err != nil {
 				return err
 			}

@@ -32,6 +32,9 @@ func AllocStatusText(alloc *berthv1.Alloc) string {
 	if alloc.TimedOut() && alloc.Terminal() {
 		return "timed out"
 	}
+	if alloc.GetRestore().Unfinished() {
+		return "restoring"
+	}
 	if state := alloc.PowerState(); state != "" && alloc.GetStatus() == berthv1.Alloc_running {
 		return state
 	}
@@ -54,6 +57,9 @@ func InstanceName(alloc *berthv1.Alloc) string {
 func AllocReason(alloc *berthv1.Alloc) string {
 	if alloc.GetDesired() != berthv1.Alloc_run && alloc.GetDesiredReason() != "" {
 		return alloc.GetDesiredReason()
+	}
+	if r := alloc.GetRestore(); r.Unfinished() || r.Incomplete() {
+		return r.GetSummary()
 	}
 	if alloc.PowerState() == berthv1.PowerStopped && alloc.GetPower().GetByGuest() {
 		return "the guest powered off"

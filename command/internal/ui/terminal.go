@@ -56,7 +56,7 @@ func StatusStyle(status string) Style {
 	case "running", "ready", "complete", "alive", "healthy", "eligible", "started", "passing", "successful", "succeeded", "placed", "deployed", "connected", "passed":
 		return Good
 	case "pending", "blocked", "initializing", "disconnected", "unknown", "canary", "not ready", "ineligible", "suspect", "waiting", "preparing", "paused", "suspended", "not placed",
-		"starting", "degraded", "restarting", "stopping", "joining", "slow", "incomplete":
+		"starting", "degraded", "restarting", "restoring", "stopping", "joining", "slow", "incomplete":
 		return Warn
 	case "failed", "timed out", "lost", "down", "unhealthy", "failing", "panicked", "crash-looping", "incompatible", "refused":
 		return Bad

@@ -35,7 +35,7 @@ func Commands(a *cli.App) *cobra.Command {
 	verify := backupCommand(a, vm.ByAlloc.BackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", verifyVolumeBackup, storage.VerifyBackupTarget)
 	restore = backupCommand(a, vm.ByAlloc.BackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, one of its disks becomes a new volume instead.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, only that disk is overwritten, or becomes a new volume with -to.",
 		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) (err error) {
 			if q.Spec.SizeMib, err = storage.ParseMiB("-size", size); err != nil {
 				return err
@@ -47,9 +47,8 @@ func Commands(a *cli.App) *cobra.Command {
 	restore.Flags().StringVar(&q.Spec.Pool, "pool", "", "`pool` of the new volume (default: the original pool, or else local)")
 	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original)")
 	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
-	restore.Flags().String("disk", "", "restore only the VM's disk with this `name`, as the volume that -to names")
 	return a.Group("backup", "Manage backups of volumes and VMs",
-		"SOURCE is volume/NAME, or a VM's name or allocation. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, storage.BackupAdopt(a))
+		"SOURCE is volume/NAME, or a VM's name or allocation. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, cancelCommand(a), storage.BackupDelete(a), storage.BackupAdopt(a))
 }
 
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.

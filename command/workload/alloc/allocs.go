@@ -77,6 +77,9 @@ func printAlloc(a *cli.App, alloc *berthv1.Alloc, node *berthv1.Node) {
 		a.Printf(" (%s)", ui.OneLine(r))
 	}
 	a.Printf("\nid %s  on %s  placed %s\n", alloc.GetId(), cli.NodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.Ago(alloc.GetCreateTime()))
+	if r := alloc.GetRestore(); r != nil {
+		a.Printf("%s\n", ui.OneLine(r.GetSummary()))
+	}
 	if n := alloc.GetAttempt(); n > 0 {
 		a.Printf("member of a gang, attempt %d\n", n)
 	}

@@ -57,10 +57,19 @@ check_records
 refute newer berth var list
 await '^ready$' berth node status -t '{{.status}}' n1
 
-echo "The VM's backups verify and continue"
+echo "The VM's backups verify, and continue at a target"
 await . berth backup verify "$(cat vm-id)"
 second=$(berth backup list -t '{{(index . 1).id}}' "$(cat vm-id)")
-expect "incremental from $second" berth backup create "$(cat vm-id)"
+if [ "$level" -lt 3 ]; then
+	await 'agent.backups' sh -c 'berth health; true'
+	mkdir -p target
+	berth var put backups password=secret
+	berth apply -f - <<<"backup_target \"default\" {
+  location    = \"$PWD/target\"
+  credentials = \"default/backups\"
+}"
+fi
+expect 'full: ' berth backup create "$(cat vm-id)"
 expect '^3$' berth backup list -t '{{len .}}' "$(cat vm-id)"
 
 echo 'The VM keeps its disks and its identity in a new allocation, although its image is gone'

@@ -120,7 +120,7 @@ func (r *Repository) Stored(ctx context.Context) (stored []*berthv1.StoredBackup
 
 // stored describes a snapshot's content. It returns nil if the snapshot is not a backup of Berth.
 func (s Snapshot) stored() *berthv1.StoredBackup {
-	if s.Labels[labelPartOf] != "" { // the manifest represents it
+	if s.deleted() || s.Labels[labelPartOf] != "" { // the manifest represents a part
 		return nil
 	}
 	if s.Labels[labelID] != "" {

@@ -130,14 +130,15 @@ func (l Labels) describeVolume(name string, sizeMiB uint64, settings *berthv1.Vo
 
 // expired returns the IDs of the backups that a policy does not keep, and that no kept one needs.
 func expired(all []Snapshot, policy *berthv1.BackupPolicy) (ids []string) {
+	listed := slices.DeleteFunc(slices.Clone(all), Snapshot.deleted)
 	var times []time.Time
-	for _, s := range all {
+	for _, s := range listed {
 		times = append(times, s.Time)
 	}
 	index, needed := linksOf(all), map[string]bool{}
 	for i, kept := range Kept(times, policy) {
 		if kept {
-			for _, s := range index.chain(all[i]) {
+			for _, s := range index.chain(listed[i]) {
 				needed[s.ID] = true
 			}
 		}
@@ -185,7 +186,7 @@ func (r *Repository) VolumeBackups(ctx context.Context, name string, ids ...stri
 // ofVolumes returns the owner's snapshots of the volumes that have had a name or have one of the IDs. It
 // includes those from before and after a rename.
 func ofVolumes(all []Snapshot, name string, ids []string) []Snapshot {
-	all = slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return s.Foreign })
+	all = slices.DeleteFunc(slices.Clone(all), func(s Snapshot) bool { return s.Foreign || s.deleted() })
 	wanted := map[string]bool{}
 	for _, s := range all {
 		if id := s.Labels[labelID]; id != "" && (s.Labels[labelVolume] == name || slices.Contains(ids, id)) {

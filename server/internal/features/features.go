@@ -132,6 +132,8 @@ func New(h *feature.Host, c Config) *Set {
 			Snapshot:          s.Storage.SnapshotForClone,
 			RetainedDisks:     lineage.Retained,
 			FindBackup:        s.Backup.Find,
+			RestoreProgress:   s.Storage.Volumes.WithProgress,
+			AbandonRestores:   s.Storage.Volumes.AbandonRestores,
 			RestoreSpec:       s.Backup.DiskSpec,
 			CheckBackupTarget: checkBackupTarget,
 			LastBackup:        s.Backup.Newest,

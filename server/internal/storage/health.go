@@ -29,6 +29,7 @@ func (a *Service) health() feature.HealthSource {
 			usage := a.Volumes.Usage(v)
 			addVolume(r, v, usage.UsedMiB)
 			addFullVolume(r, v, usage)
+			addRestore(r, v)
 		}
 	}}
 }
@@ -92,6 +93,28 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 	} else if v.GetSpec().GetShared() && usedMiB == 0 && r.Leading < measureGrace {
 		r.Add(feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "size", Settling: true})
 	}
+}
+
+// addRestore reports an unfinished restore, and a volume that one has left incomplete.
+func addRestore(r *feature.Report, v *berthv1.Volume) {
+	restore := volumerules.RestoreOf(r.View, v, r.Now)
+	if !restore.Unfinished() && !restore.Incomplete() {
+		return
+	}
+	p := feature.Problem{
+		Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "restore", Summary: "is being restored", Cause: restore.GetSummary(),
+		Critical: restore.Incomplete() || restore.GetPhase() == berthv1.RestoreStatus_writing && restore.GetReason() != "",
+		NextStep: feature.Command("volume status", v.GetNamespace(), v.GetName()),
+	}
+	if restore.Incomplete() {
+		p.Summary = "is incomplete"
+	} else if vm := v.GetState().GetVm(); vm != "" {
+		p.Owner = "vm/" + vm
+	}
+	if restore.GetTime() != nil {
+		p.Since = restore.GetTime().AsTime()
+	}
+	r.Add(p)
 }
 
 // addFullVolume reports a mounted filesystem that has little space left.

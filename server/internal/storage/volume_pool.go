@@ -42,6 +42,7 @@ func (s volumeService) describe(v *berthv1.Volume, err error) (*berthv1.Volume, 
 func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 	if v.GetState() != nil {
 		v.State.UsedMib = s.a.Volumes.Usage(v).UsedMiB
+		v.State.Restore = s.a.Volumes.WithProgress(s.a.Store.View(), v.GetNamespace(), v.GetState().GetRestore())
 		v.State.SizeWarning = volumerules.SizeWarning(s.a.Store.View(), v, v.GetState().GetUsedMib())
 	}
 	return v

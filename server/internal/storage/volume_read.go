@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -104,7 +105,17 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 	if warning := volumerules.ContentWarning(view, v); warning != "" {
 		v.State.ContentWarning = warning
 	}
+	restore := volumerules.RestoreOf(view, v, time.Now())
+	if v.GetState() != nil {
+		v.State.Restore = restore
+	}
 	switch node := view.Node(v.GetNodeId()); {
+	case restore.Unfinished() && v.GetStatus() == berthv1.Volume_creating:
+		v.StatusReason = restore.GetSummary()
+	case restore.Unfinished():
+		v.Status, v.StatusReason = berthv1.Volume_restoring, restore.GetSummary()
+	case restore.Incomplete() && v.GetStatus() == berthv1.Volume_ready:
+		v.Status, v.StatusReason = berthv1.Volume_unavailable, restore.GetSummary()
 	case v.GetStatus() == berthv1.Volume_unavailable && v.GetSpec() == nil:
 		v.StatusReason += "; put it back, or delete the record with berth volume delete"
 	case v.GetStatus() != berthv1.Volume_ready:

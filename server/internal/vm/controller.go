@@ -203,6 +203,9 @@ func (s *service) cleanup(ctx context.Context, r *berthv1.Resource, _ *berthv1.V
 		}
 	}
 	if job != nil {
+		if err := s.AbandonRestores(ctx, job.GetNamespace(), job.GetName()); err != nil {
+			return err
+		}
 		if err := owned.Delete(ctx, s.Leader(), r, job.GetName()); err != nil {
 			return err
 		}

@@ -30,6 +30,8 @@ func (s *service) health(_ context.Context, r *feature.Report) {
 			p.Summary, p.Critical, p.Settling = "has an unknown state", true, false
 		case berthv1.VMWaiting:
 			p.Summary, p.Critical = "is waiting for a host", true
+		case berthv1.VMRestoring:
+			p.Summary, p.Settling = "is being restored", false
 		case berthv1.VMImporting:
 			judgeImport(r, s.uploads.progress(r.View, load(res)), p)
 		default:

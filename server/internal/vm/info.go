@@ -92,12 +92,14 @@ func (x *reader) ofResource(r *berthv1.Resource) *berthv1.VMInfo {
 	default:
 		info.Reason = cmp.Or(info.GetReason(), pending)
 	}
+	x.describeRestore(info)
 	return info
 }
 
 func (x *reader) ofJob(i instance) *berthv1.VMInfo {
 	info := x.describe(i, true)
 	info.Kind, info.Image, info.PublicAddress = "job", unpinned(i.task.BootImage()), x.publicAddress(info)
+	x.describeRestore(info)
 	return info
 }
 

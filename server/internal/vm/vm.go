@@ -37,6 +37,10 @@ type Config struct {
 	FindBackup func(ctx context.Context, ref *berthv1.BackupRef) (*berthv1.Backup, *berthv1.BackupRef, error)
 	// RestoreSpec completes the settings of a disk that restores a backup from a target, which may be empty.
 	RestoreSpec func(ctx context.Context, namespace string, spec *berthv1.VolumeSpec, target string) (*berthv1.VolumeSpec, error)
+	// RestoreProgress adds the progress to the status of a restore, and returns it.
+	RestoreProgress func(view *state.View, namespace string, r *berthv1.RestoreStatus) *berthv1.RestoreStatus
+	// AbandonRestores ends the restores of a job's VMs, which a deletion would otherwise wait for.
+	AbandonRestores func(ctx context.Context, namespace, job string) error
 	// RetainedDisks returns the disks of jobs in the recycle bin.
 	RetainedDisks func(*state.View) []*berthv1.RetainedDisk
 	// CheckBackupTarget returns an error unless a namespace can use a target.

@@ -73,6 +73,8 @@ func addJob(r *feature.Report, job *berthv1.Job, h *berthv1.JobHealth) {
 		p.Summary = "has failed"
 	case berthv1.JobStarting:
 		p.Summary, p.Settling = "does not become ready", r.Within(lastStart(alloc), startGrace) || alloc == nil && (batch || beingScheduled(r, job))
+	case berthv1.JobRestoring: // its volumes report that
+		p.Settling = true
 	case berthv1.JobWaiting:
 		p.NextStep, p.Settling = feature.Command("explain", job.GetNamespace(), job.GetName()), r.Within(job.GetSubmitTime().AsTime(), placeGrace)
 	case berthv1.JobDegraded:

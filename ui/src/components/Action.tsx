@@ -35,10 +35,12 @@ export interface ActionProps {
   title?: string;
   children?: ReactNode;
   tone?: "primary" | "danger";
+  /** continues explains where to follow the work, which closing the dialog does not stop. */
+  continues?: string;
 }
 
 /** Action is a button that changes the cluster. It is disabled without the needed capability. */
-export function Action({ label, need, run, obstacle, subject, title, children, tone }: ActionProps) {
+export function Action({ label, need, run, obstacle, subject, title, children, tone, continues }: ActionProps) {
   const can = useCan();
   const allowed = !need || can(...need);
   const [open, setOpen] = useState(false);
@@ -46,7 +48,7 @@ export function Action({ label, need, run, obstacle, subject, title, children, t
   const action = useMutation({
     mutationFn: async (input: Parameters<typeof run>) => {
       if (title && shown !== JSON.stringify(subject))
-        throw new Error("Another user has changed this since you opened the dialog. Cancel, and open it again.");
+        throw new Error("This has changed since you opened the dialog. Cancel, and open it again.");
       return run(...input);
     },
     onSettled: (outcome, error) => {
@@ -80,9 +82,10 @@ export function Action({ label, need, run, obstacle, subject, title, children, t
           {children}
           <Warnings warnings={warnings} />
           <ErrorBox error={action.error} labelled />
+          {action.isPending && <small>The work continues if you close this dialog. {continues}</small>}
           <div className="row end">
             <button type="button" onClick={() => setOpen(false)}>
-              Cancel
+              {action.isPending ? "Close" : "Cancel"}
             </button>
             <button className={tone === "danger" ? "danger solid" : "primary"} disabled={action.isPending}>
               {warnings.length > 0 ? "Confirm" : label === "Edit" ? "Save" : label}

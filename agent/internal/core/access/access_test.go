@@ -147,7 +147,7 @@ func newServer(t *testing.T) (*Server, *oneAlloc) {
 		t.Fatal(err)
 	}
 	copies := Copies{
-		Backups: &backup.Keeper{Places: []string{t.TempDir()}, Temp: t.TempDir()},
+		Backups: &backup.Keeper{Temp: t.TempDir()},
 		Driver:  func(string) drivers.Driver { return o.driver },
 	}
 	return New(o, copies, slog.New(slog.NewTextHandler(t.Output(), nil))), o

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -88,7 +89,13 @@ func TestExport(t *testing.T) {
 
 func TestBackupOrders(t *testing.T) {
 	const machine = "default/web.web[0]/web"
+	bin, err := filepath.Abs("../../../../e2e/virtual/testdata/bin") // a fast stand-in for restic
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	s := newVM(t, "hello")
+	s.disks.Backups = s.disks.Backups.At(&berthv1.BackupAccess{Target: &berthv1.BackupTarget{Location: t.TempDir()}, Credentials: map[string]string{"password": "p"}})
 	result := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{AllocId: "a1"}, Machine: machine, Job: &berthv1.Job{Name: "web"}}
 	frames, last := serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: result}})
 	if !last.GetDone() || frames[len(frames)-1].GetCopy().GetBackup().GetId() == "" {

@@ -1,32 +1,26 @@
-// Package backup stores VM backups in the locations that the agent's configuration names: host
-// directories, and HTTP servers that support PUT. It also stores them at backup targets (target.go and
-// parts.go), which alone include encrypted volumes.
+// Package backup creates the backups of VMs at backup targets (target.go and parts.go), and reads them. A VM builds
+// on, expires and restores by default only its own backups, not those of a namesake (identity.go).
+//
+// It also reads, but never changes, the backups that earlier releases wrote to a node's destinations: host
+// directories and HTTP servers.
 //
 //	<place>/<namespace>/<job.group[0]>/<task>/<id>/manifest.json
 //	                                              /<disk>.qcow2
 //	                                              /<files of snapshots and other state>
 //
-// The manifest is written last, and a backup without one does not exist. An incremental backup
-// holds the changes since its parent, whose files are its backing files
-// ("../<parent>/<disk>.qcow2"), so qemu-img alone can read it. Drivers create the files
-// (drivers.Copier) and track changed blocks. If the change tracking or the parent cannot be
-// trusted, the next backup is a full backup. A VM builds on, expires and restores by default only
-// its own backups, not those of a namesake (identity.go).
+// There, an incremental backup holds the changes since its parent, whose files are its backing files.
 //
-// Package access calls this package to serve user requests.
+// Packages access and manager call this package.
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/drivers"
@@ -35,15 +29,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// maxChain limits the length of an incremental chain when all backups are kept.
-const maxChain = 30
-
 // idLayout is the layout of the time in a backup's ID, which has a hyphen in place of the dot.
 const idLayout = "20060102-150405.000"
 
 // Keeper creates, reads and deletes backups.
 type Keeper struct {
-	// Places are absolute directories, and URLs that end in a slash. The first is the default.
+	// Places are the node's destinations: absolute directories, and URLs that end in a slash. The first is the default.
 	Places []string
 	// Temp is an existing directory for staging files.
 	Temp string
@@ -59,38 +50,41 @@ type Keeper struct {
 // Tell receives the progress of a step in bytes. done and total are both 0 if it is unknown.
 type Tell func(step string, done, total uint64)
 
-// Make backs up a started task.
+// Make backs up a started task to the Keeper's target.
 func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, progress Tell) (*berthv1.Backup, error) {
 	copier, ok := drivers.As[drivers.Copier](d, drivers.CapCopy)
 	if !ok {
 		return nil, problem.New(problem.Unsupported, "task", "the driver %q cannot copy disks", d.Info().Name)
 	}
-	s, err := k.location(o.GetRequest().GetPlace(), o.GetMachine())
+	target, err := k.targetLocation(o.GetMachine())
 	if err != nil {
 		return nil, err
 	}
-	release, err := s.lock()
+	release, err := target.lock()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	k, all, err := k.prepare(ctx, s, o, d, t, progress)
+	id, err := VMID(ctx, d, t)
+	if err != nil {
+		return nil, err
+	}
+	k = k.For(Scope{Server: k.scope.Server, VM: id, Machine: o.GetMachine(), JobRevision: o.GetJob().GetCreateRevision()})
+	all, err := k.loadFrom(ctx, target, o.GetMachine())
 	if err != nil {
 		return nil, err
 	}
 	b := &berthv1.Backup{
 		Id: newID(time.Now(), all), Machine: o.GetMachine(), Consistent: o.GetRequest().GetConsistent(), Driver: d.Info().Name, Job: o.GetJob(),
-		Group: t.Group, Task: t.Name, FormatVersion: filesVersion, Resource: o.GetResource(),
+		Group: t.Group, Task: t.Name, Resource: o.GetResource(),
 		VmId: k.scope.VM, ReportedVmId: k.scope.reported, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
 	}
-	b.Parent, b.Reason = parentOf(all, o.GetRequest())
-	dir, err := s.begin(ctx, b.GetId())
+	dir, err := target.begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) // no-op if the directory was renamed into place
-	target, _ := s.(*targetLocation)
-	if reader, ok := d.(drivers.DiskReader); ok && target != nil {
+	defer os.RemoveAll(dir)
+	if reader, ok := d.(drivers.DiskReader); ok {
 		w := &partWriter{t: target, b: b, order: o, progress: progress}
 		if own := where(all, isOwn); len(own) > 0 {
 			w.previous = own[len(own)-1]
@@ -99,63 +93,29 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 			target.discard(ctx, b.GetId())
 		}
 	} else {
-		err = k.copyFiles(ctx, b, o, copier, t, dir, progress)
+		err = copyFiles(ctx, b, o, copier, t, dir, progress)
 	}
 	if err == nil {
-		err = s.commit(ctx, b, dir, progress)
+		err = target.commit(ctx, b, dir, progress)
 	}
 	if err != nil {
 		return nil, err
 	}
-	b.Removed, err = s.expire(ctx, append(all, b), k.scope.mayExpire, policyOf(o))
+	b.Removed, err = target.expire(ctx, append(all, b), k.scope.mayExpire, policyOf(o))
 	b.Job, b.Resource = nil, nil // the caller has them
 	return b, err
 }
 
-// copyFiles has a driver write the files of a backup to dir.
-func (k *Keeper) copyFiles(ctx context.Context, b *berthv1.Backup, o *berthv1.BackupOrder, copier drivers.Copier, t *drivers.Task, dir string, progress Tell) error {
-	mark := b.GetId()
-	if k.target != nil {
-		b.Parent, b.Reason, mark = "", "only new data is uploaded", ""
-	}
-	volumes := &drivers.CopyVolumes{}
-	for _, v := range o.GetVolumes() {
-		if v.GetSettings().GetEncrypted() { // the files would reveal the content
-			volumes.Omit = append(volumes.Omit, v.GetName())
-		}
-	}
-	if len(o.GetVolumes()) == 0 {
-		volumes = nil
-	}
+// copyFiles has a driver that cannot stream its disks, such as a plugin, write the files of a backup to dir.
+func copyFiles(ctx context.Context, b *berthv1.Backup, o *berthv1.BackupOrder, copier drivers.Copier, t *drivers.Task, dir string, progress Tell) error {
 	copied, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
-		Dir: dir, Consistent: b.GetConsistent(), Mark: mark, Since: b.GetParent(),
-		ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(), Volumes: volumes,
+		Dir: dir, Consistent: b.GetConsistent(), ReadOnly: true, Detached: true, State: true, Snapshots: !o.GetRequest().GetSkipSnapshots(),
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err
 	}
-	b.Time, b.Parent, b.Reason = timestamppb.New(copied.At), copied.Since, cmp.Or(copied.Reason, b.GetReason())
-	err = addFiles(ctx, b, dir, copied.Files, progress)
-	for _, f := range b.GetDisks() {
-		if i := slices.IndexFunc(o.GetVolumes(), func(v *berthv1.BackupDisk) bool { return v.GetName() == f.GetName() }); i >= 0 {
-			proto.Merge(f, o.GetVolumes()[i])
-		}
-	}
-	return err
-}
-
-// prepare returns a Keeper whose scope is the VM of an order, and the backups under the VM's name.
-func (k *Keeper) prepare(ctx context.Context, s location, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, progress Tell) (*Keeper, []*berthv1.Backup, error) {
-	id, err := VMID(ctx, d, t)
-	if err != nil {
-		return nil, nil, err
-	}
-	k = k.For(Scope{Server: k.scope.Server, VM: id, Machine: o.GetMachine(), JobRevision: o.GetJob().GetCreateRevision()})
-	all, err := k.loadFrom(ctx, s, o.GetMachine())
-	if dir, ok := s.(*directory); ok && err == nil {
-		err = dir.recheckModified(ctx, where(all, isOwn), progress)
-	}
-	return k, all, err
+	b.FormatVersion, b.Time, b.Reason = filesVersion, timestamppb.New(copied.At), "only new data is uploaded"
+	return addFiles(ctx, b, dir, copied.Files, progress)
 }
 
 // addFiles lists the files in dir in a manifest. Files other than attached disks are extras, which
@@ -192,29 +152,6 @@ func timeOf(id string) *timestamppb.Timestamp {
 		return nil
 	}
 	return timestamppb.New(t)
-}
-
-// parentOf returns the parent for an incremental backup, or the reason for a full one.
-func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reason string) {
-	own := where(all, isOwn)
-	if len(own) == 0 {
-		return "", "it is the first backup"
-	}
-	limit := maxChain
-	if keep := int(req.GetKeep()); keep > 0 {
-		limit = keep // otherwise the first backup could never be deleted
-	}
-	last := own[len(own)-1]
-	chain, _ := chainOf(all, last.GetId()) // faultOf reports the error
-	switch fault := faultOf(all, last); {
-	case req.GetFull():
-		return "", "a full backup was requested"
-	case fault != "":
-		return "", "the previous backup is broken: " + fault
-	case len(chain) >= limit:
-		return "", "the incremental chain has reached its maximum length"
-	}
-	return last.GetId(), ""
 }
 
 // List returns the backups of one VM, or of all VMs if machine is empty, oldest first. The Broken
@@ -254,7 +191,7 @@ func (k *Keeper) Verify(ctx context.Context, place, machine, id string, progress
 	for _, b := range chain {
 		for _, d := range b.Files() {
 			if err := verifyFile(ctx, s, b, d.GetFile(), progress); errors.Is(err, errMismatch) {
-				return nil, problem.From(err).WithRemedy("take a new backup, which will be a full one, and check the disk that stores this one")
+				return nil, problem.From(err).WithRemedy("take a new backup, and check the disk that stores this one")
 			} else if err != nil {
 				return nil, err
 			}

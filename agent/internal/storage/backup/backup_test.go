@@ -27,8 +27,15 @@ type fixture struct {
 	task *drivers.Task
 }
 
-func setUp(t *testing.T, place string) *fixture {
-	f := &fixture{T: t, k: &Keeper{Places: []string{place}, Temp: t.TempDir()}, d: mock.New(mock.NewHost())}
+// setUp returns a VM of a namespace with a backup target in a directory. restic is simulated.
+func setUp(t *testing.T, target string, namespace *berthv1.BackupScope) *fixture {
+	bin, err := filepath.Abs("../../../../e2e/virtual/testdata/bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	access := &berthv1.BackupAccess{Target: &berthv1.BackupTarget{Location: target}, Credentials: map[string]string{"password": "p"}, Scope: namespace}
+	f := &fixture{T: t, k: (&Keeper{Temp: t.TempDir()}).At(access), d: mock.New(mock.NewHost())}
 	dir := t.TempDir()
 	f.task = &drivers.Task{ID: "a/db", Group: "vm", Name: "db", Config: &structpb.Struct{}, Dirs: drivers.Dirs{Logs: dir, State: dir}}
 	if _, err := f.d.Start(t.Context(), f.task); err != nil {
@@ -86,78 +93,37 @@ func (f *fixture) ids() (ids []string) {
 	return ids
 }
 
-// Directories and HTTP servers behave the same.
 func TestBackups(t *testing.T) {
-	for name, place := range map[string]string{"directory": t.TempDir(), "web": serve(t, &webdav{})} {
-		t.Run(name, func(t *testing.T) {
-			f := setUp(t, place)
-			var made []*berthv1.Backup
-			for range 3 {
-				f.write()
-				made = append(made, f.make(&berthv1.BackupAllocRequest{}))
-			}
-			if made[0].GetParent() != "" || made[1].GetParent() != made[0].GetId() || made[2].GetParent() != made[1].GetId() {
-				t.Fatalf("the chain: %v", made)
-			}
-			for i, b := range made {
-				if got := f.content(b.GetId()); got != strings.Repeat("reset\n", i+1) {
-					t.Errorf("backup %d has %q", i, got)
-				}
-			}
-			if b, err := f.k.Verify(t.Context(), "", testVM, "", quiet); err != nil || b.GetId() != made[2].GetId() {
-				t.Errorf("Verify = %v, %v", b, err)
-			}
-			// With keep = 2, a new chain starts, and the old one is deleted once both backups are
-			// in the new one.
-			var removed []string
-			for range 3 {
-				f.write()
-				removed = append(removed, f.make(&berthv1.BackupAllocRequest{Keep: 2}).GetRemoved()...)
-			}
-			slices.Sort(removed)
-			if !slices.Equal(removed[:3], []string{made[0].GetId(), made[1].GetId(), made[2].GetId()}) {
-				t.Errorf("removed backups = %v", removed)
-			}
-			left := f.ids()
-			if got := f.content(left[len(left)-1]); got != strings.Repeat("reset\n", 6) {
-				t.Errorf("the newest has %q", got)
-			}
-			if full := f.make(&berthv1.BackupAllocRequest{Full: true}); full.GetParent() != "" {
-				t.Errorf("a full backup has parent %s", full.GetParent())
-			}
-			if entries, _ := os.ReadDir(f.k.Temp); len(entries) > 0 {
-				t.Errorf("left behind: %v", entries)
-			}
-		})
+	f := setUp(t, t.TempDir(), nil)
+	var made []string
+	for range 3 {
+		f.write()
+		made = append(made, f.make(&berthv1.BackupAllocRequest{}).GetId())
+	}
+	for i, id := range made {
+		if got := f.content(id); got != strings.Repeat("reset\n", i+1) {
+			t.Errorf("backup %d has %q", i, got)
+		}
+	}
+	if b, err := f.k.Verify(t.Context(), "", testVM, "", quiet); err != nil || b.GetId() != made[2] {
+		t.Errorf("Verify = %v, %v", b, err)
+	}
+	if b := f.make(&berthv1.BackupAllocRequest{Keep: 2}); !slices.Equal(b.GetRemoved(), made[:2]) || !slices.Equal(f.ids(), []string{made[2], b.GetId()}) {
+		t.Errorf("keep = 2 has removed %q, and left %q", b.GetRemoved(), f.ids())
+	}
+	if entries, _ := os.ReadDir(f.k.Temp); len(entries) > 0 {
+		t.Errorf("left behind: %v", entries)
 	}
 }
 
-// Damage is detected, and a damaged backup is never used as a parent.
-func TestBrokenChain(t *testing.T) {
-	f := setUp(t, t.TempDir())
-	f.write()
-	first, second := f.make(&berthv1.BackupAllocRequest{}), f.make(&berthv1.BackupAllocRequest{})
-	disk := filepath.Join(f.k.Places[0], testVM, first.GetId(), first.GetDisks()[0].GetFile())
-	if err := os.WriteFile(disk, []byte("RESET\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := f.k.Verify(t.Context(), "", testVM, second.GetId(), quiet); !problem.Is(err, problem.Conflict) {
-		t.Errorf("Verify with a damaged parent: %v", err)
-	}
-	if err := os.Remove(disk); err != nil {
-		t.Fatal(err)
-	}
-	all, err := f.k.List(t.Context(), "", "")
-	if err != nil || len(all) != 2 || all[0].GetBroken() == "" || all[1].GetBroken() == "" {
-		t.Errorf("List = %v, %v, want two that are broken", all, err)
-	}
-	if _, _, done, err := f.k.Layers(t.Context(), "", testVM, second.GetId(), quiet); !problem.Is(err, problem.Conflict) {
-		t.Errorf("Layers of a broken backup: %v", err)
-	} else {
-		done()
-	}
-	if next := f.make(&berthv1.BackupAllocRequest{}); next.GetParent() != "" || !strings.Contains(next.GetReason(), "broken") {
-		t.Errorf("next backup = %v, want a full one", next)
+func TestDestinationsAreNotWritten(t *testing.T) {
+	f, destination := setUp(t, t.TempDir(), nil), t.TempDir()
+	k := &Keeper{Places: []string{destination}, Temp: t.TempDir()}
+	for _, place := range []string{"", destination} {
+		_, err := k.Make(t.Context(), &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{Place: place}, Machine: testVM}, f.d, f.task, quiet)
+		if entries, _ := os.ReadDir(destination); !problem.Is(err, problem.Unsupported) || len(entries) > 0 {
+			t.Errorf("a backup to %q returned %v, and wrote %v", place, err, entries)
+		}
 	}
 }
 
@@ -169,20 +135,13 @@ func (f failingDriver) Copy(_ context.Context, _ string, req *drivers.CopyReques
 }
 
 func TestInterruptedBackup(t *testing.T) {
-	f := setUp(t, t.TempDir())
+	f := setUp(t, t.TempDir(), nil)
 	order := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}, Machine: testVM}
 	if _, err := f.k.Make(t.Context(), order, failingDriver{f.d}, f.task, quiet); err == nil {
 		t.Fatal("got no error")
 	}
-	location := filepath.Join(f.k.Places[0], testVM)
-	left := filepath.Join(location, partPrefix+"x")
-	if err := os.Mkdir(left, 0o700); err != nil { // left by a crashed agent
-		t.Fatal(err)
-	}
-	f.k.Tidy()
-	entries, _ := os.ReadDir(location)
-	if len(entries) != 1 || entries[0].Name() != ".lock" || len(f.ids()) > 0 {
-		t.Errorf("left behind: %v", entries)
+	if entries, _ := os.ReadDir(f.k.Temp); len(entries) > 0 || len(f.ids()) > 0 {
+		t.Errorf("left behind: %v, %q", entries, f.ids())
 	}
 }
 

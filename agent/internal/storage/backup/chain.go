@@ -105,28 +105,6 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 	return nil, problem.New(problem.Invalid, "id", "backup %s is its own ancestor", id)
 }
 
-// prune deletes the backups that a policy does not keep, except the ancestors of all that remain. It deletes
-// nothing if any backup has a newer format, because the parents of that backup are unknown.
-func prune(ctx context.Context, remove func(context.Context, *berthv1.Backup) error, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy,
-) (removed []string, err error) {
-	if slices.ContainsFunc(all, hasNewerFormat) {
-		return nil, nil
-	}
-	kept, _ := splitExpired(all, mayExpire, policy)
-	needed := map[string]bool{}
-	for _, b := range slices.Backward(all) { // children precede their parents, which are deleted last
-		if needed[b.GetId()] || slices.Contains(kept, b) {
-			needed[b.GetParent()] = true
-			continue
-		}
-		if err := remove(ctx, b); err != nil {
-			return removed, fmt.Errorf("the backup succeeded, but deleting the old backup %s failed: %w", b.GetId(), err)
-		}
-		removed = append(removed, b.GetId())
-	}
-	return removed, nil
-}
-
 func checksumFile(ctx context.Context, path string, progress func(done, total uint64)) (uint64, string, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -16,15 +16,16 @@ func (k *Keeper) Layers(ctx context.Context, place, machine, id string, progress
 	return k.layers(ctx, place, machine, id, (*berthv1.Backup).GetDisks, progress)
 }
 
-// AllLayers is like Layers, but returns the files that the driver restores: the extras, and no volumes.
-func (k *Keeper) AllLayers(ctx context.Context, place, machine, id string, progress Tell) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
-	return k.layers(ctx, place, machine, id, ownFiles, progress)
-}
-
-func ownFiles(b *berthv1.Backup) []*berthv1.BackupDisk {
-	return slices.DeleteFunc(b.Files(), func(f *berthv1.BackupDisk) bool {
-		return f.GetSettings() != nil || f.GetKind() == string(drivers.FileFirmware)
-	})
+// AllLayers is like Layers, but returns the files that the driver restores: the extras, and no volumes. It also omits
+// the disks that were the VM's own, and are now among volumes.
+func (k *Keeper) AllLayers(ctx context.Context, place, machine, id string, progress Tell, volumes ...*berthv1.VMSnapshotVolume,
+) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
+	return k.layers(ctx, place, machine, id, func(b *berthv1.Backup) []*berthv1.BackupDisk {
+		return slices.DeleteFunc(b.Files(), func(f *berthv1.BackupDisk) bool {
+			isVolume := slices.ContainsFunc(volumes, func(v *berthv1.VMSnapshotVolume) bool { return v.GetDisk() != "" && v.GetDisk() == f.GetName() })
+			return isVolume || f.GetSettings() != nil || f.GetKind() == string(drivers.FileFirmware)
+		})
+	}, progress)
 }
 
 func (k *Keeper) layers(ctx context.Context, place, machine, id string, selected func(*berthv1.Backup) []*berthv1.BackupDisk, progress Tell,
@@ -49,7 +50,7 @@ func (k *Keeper) layers(ctx context.Context, place, machine, id string, selected
 		layers := drivers.DiskLayers{Disk: d.GetName(), Kind: drivers.FileKind(d.GetKind())}
 		for _, part := range partsOf(chain, d) {
 			path, err := s.local(ctx, part, d.GetFile(), temp, progress)
-			if err := noteCheck(ctx, s, part, d.GetFile(), err); err != nil {
+			if err != nil {
 				return nil, nil, done, err
 			}
 			layers.Files = append(layers.Files, path)

@@ -14,7 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// location stores the backups of one VM in a backup location.
+// location reads the backups of one VM, at a backup target or at a node's destination.
 type location interface {
 	// ids lists the complete backups in any order.
 	ids(ctx context.Context) ([]string, error)
@@ -23,27 +23,13 @@ type location interface {
 	open(ctx context.Context, id, file string) (io.ReadCloser, error)
 	// local returns a local path for a backup's file, downloading it to temp if necessary.
 	local(ctx context.Context, b *berthv1.Backup, file, temp string, progress Tell) (string, error)
-
-	// lock excludes other writers on this host and on hosts that share the directory.
-	lock() (release func(), err error)
-	// begin returns an empty directory, whose content becomes the backup when commit returns.
-	begin(ctx context.Context, id string) (dir string, err error)
-	commit(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error
-	// amend replaces the manifest of a complete backup.
-	amend(ctx context.Context, b *berthv1.Backup) error
-	// expire deletes the backups that mayExpire accepts and that a policy does not keep, and returns their IDs.
-	expire(ctx context.Context, all []*berthv1.Backup, mayExpire func(*berthv1.Backup) bool, policy *berthv1.BackupPolicy) ([]string, error)
 }
 
 // resolveLocation resolves a backup location. Only configured locations are allowed.
 func (k *Keeper) resolveLocation(name string) (string, error) {
-	if len(k.Places) == 0 && name == "" {
-		return "", problem.New(problem.Unsupported, "place", "no backup_target is selected, and the node has no backup location").
-			WithRemedy(`name one with -target, or have an operator declare the backup_target "default"`)
-	}
 	if len(k.Places) == 0 {
 		return "", problem.New(problem.Unsupported, "place", "the node has no backup location").
-			WithRemedy(`list directories or URLs in the agent's configuration: agent { backups = ["/srv/backups"] }`)
+			WithRemedy("to read the backups that an earlier release wrote to a directory or URL, list it in agent.backups in the agent's configuration")
 	}
 	if name == "" {
 		return k.Places[0], nil
@@ -80,17 +66,26 @@ func (k *Keeper) PlaceNamed(name string) string {
 
 func isURL(place string) bool { return strings.Contains(place, "://") }
 
-func (k *Keeper) location(name, machine string) (location, error) {
-	place, err := k.resolveLocation(name)
-	if err != nil && k.target == nil {
-		return nil, err
-	}
+// splitVMName returns the elements of "namespace/job.group[0]/task".
+func splitVMName(machine string) ([]string, error) {
 	parts := strings.Split(machine, "/")
 	if len(parts) != 3 || slices.ContainsFunc(parts, func(p string) bool { return !isPathElement(p) }) {
 		return nil, problem.New(problem.Invalid, "machine", "invalid VM name %q", machine).WithRemedy("use namespace/job.group[0]/task")
 	}
+	return parts, nil
+}
+
+func (k *Keeper) location(name, machine string) (location, error) {
 	if k.target != nil {
-		return k.targetLocation(parts[0], machine)
+		return k.targetLocation(machine)
+	}
+	place, err := k.resolveLocation(name)
+	if err != nil {
+		return nil, err
+	}
+	parts, err := splitVMName(machine)
+	if err != nil {
+		return nil, err
 	}
 	if !isURL(place) {
 		return &directory{root: filepath.Join(place, filepath.Join(parts...))}, nil
@@ -99,7 +94,7 @@ func (k *Keeper) location(name, machine string) (location, error) {
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "place", "the backup location is not a valid URL")
 	}
-	client := &http.Client{Transport: k.Egress.Transport(), CheckRedirect: checkRedirect}
+	client := &http.Client{Transport: k.Egress.Transport()}
 	return &httpLocation{base: base.JoinPath(escapePathElements(parts)...), temp: k.Temp, client: client}, nil
 }
 

@@ -42,5 +42,3 @@ func decodeManifest(text []byte) (*berthv1.Backup, error) {
 	b.FormatVersion = max(b.GetFormatVersion(), 1)
 	return b, nil
 }
-
-func hasNewerFormat(b *berthv1.Backup) bool { return b.GetFormatVersion() > manifestVersion }

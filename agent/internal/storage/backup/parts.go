@@ -62,7 +62,7 @@ func (w *partWriter) write(ctx context.Context, reader drivers.DiskReader, task 
 		return writeError(err)
 	}
 	defer os.RemoveAll(scratch)
-	w.b.FormatVersion, w.b.Parent, w.b.Reason, w.plans = partsVersion, "", "", map[string]restic.Plan{}
+	w.b.FormatVersion, w.plans = partsVersion, map[string]restic.Plan{}
 	req := &drivers.ReadRequest{
 		Dir: scratch, Consistent: w.b.GetConsistent(), Snapshots: !w.order.GetRequest().GetSkipSnapshots(), Series: "vm-" + w.t.repository.Series(), Track: w.track,
 	}
@@ -109,9 +109,6 @@ func (w *partWriter) track(view *drivers.DiskView) drivers.Marks {
 func (w *partWriter) addAll(ctx context.Context, views []*drivers.DiskView) error {
 	incremental := map[*drivers.DiskView]*berthv1.BackupDisk{}
 	for _, view := range views {
-		if view.VolumeID != "" && len(w.order.GetVolumes()) == 0 { // servers below feature level 4 describe none
-			continue
-		}
 		f := w.entry(view)
 		if view.Kind == drivers.FileDisk {
 			w.b.Disks = append(w.b.Disks, f)
@@ -128,9 +125,6 @@ func (w *partWriter) addAll(ctx context.Context, views []*drivers.DiskView) erro
 				return err
 			}
 		}
-	}
-	if len(w.b.GetDisks()) == 0 && slices.ContainsFunc(views, func(v *drivers.DiskView) bool { return v.VolumeID != "" }) {
-		return problem.New(problem.Unsupported, "", "the VM's disks are volumes, which the servers are too old to back up with it").WithRemedy("upgrade the servers")
 	}
 	var uploads errgroup.Group
 	uploads.SetLimit(maxUploads)

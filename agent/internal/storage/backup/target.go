@@ -2,12 +2,14 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	restic "github.com/berthd/berth/internal/storage/backup"
@@ -47,8 +49,16 @@ type targetBackup struct {
 	foreign, damaged   bool
 }
 
-func (k *Keeper) targetLocation(namespace, vm string) (*targetLocation, error) {
-	r, err := restic.OpenAccess(k.target, namespace, k.Cache)
+func (k *Keeper) targetLocation(vm string) (*targetLocation, error) {
+	if k.target == nil { // the order of a server that has not been upgraded
+		return nil, problem.New(problem.Unsupported, "place", "backups go only to backup targets").
+			WithRemedy(`name one with -target, or have an operator declare the backup_target "default"`)
+	}
+	parts, err := splitVMName(vm)
+	if err != nil {
+		return nil, err
+	}
+	r, err := restic.OpenAccess(k.target, parts[0], k.Cache)
 	return &targetLocation{repository: r, vm: vm, temp: k.Temp}, err
 }
 
@@ -136,12 +146,13 @@ var writing sync.Map
 // lock keeps a backup from taking the parts of another for orphans. Restic locks the repository.
 func (t *targetLocation) lock() (func(), error) {
 	if _, busy := writing.LoadOrStore(t.vm, true); busy {
-		return nil, errInProgress()
+		return nil, problem.New(problem.Conflict, "", "another backup of the VM is in progress").WithRemedy("wait for it to finish, or cancel it")
 	}
 	return func() { writing.Delete(t.vm) }, nil
 }
 
-func (t *targetLocation) begin(ctx context.Context, _ string) (string, error) {
+// begin returns an empty directory, whose content becomes the backup when commit returns.
+func (t *targetLocation) begin(ctx context.Context) (string, error) {
 	if len(t.snapshots) == 0 {
 		if _, err := t.repository.Prepare(ctx, restic.Labels{labelVM: t.vm}); err != nil {
 			return "", err
@@ -163,7 +174,9 @@ func (t *targetLocation) commit(ctx context.Context, b *berthv1.Backup, dir stri
 		return writeError(err)
 	}
 	short := proto.CloneOf(b)
-	short.Job, short.Resource = nil, nil
+	if short.Job, short.Resource = nil, nil; b.GetVmId() == "" { // only the job then distinguishes namesakes
+		short.Job = &berthv1.Job{CreateRevision: b.GetJob().GetCreateRevision()}
+	}
 	if text, err = encodeManifest(short); err != nil {
 		return err
 	}
@@ -177,5 +190,10 @@ func (t *targetLocation) commit(ctx context.Context, b *berthv1.Backup, dir stri
 	return err
 }
 
-// amend does nothing: restic's snapshots are immutable, and damage concerns the whole repository.
-func (*targetLocation) amend(context.Context, *berthv1.Backup) error { return nil }
+// writeError describes a failure to write to the node's directory for copies.
+func writeError(err error) error {
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		return problem.New(problem.Exhausted, "place", "no space for the backup: %w", err)
+	}
+	return problem.New(problem.Unavailable, "place", "writing the backup: %w", err)
+}

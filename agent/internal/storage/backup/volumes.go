@@ -7,6 +7,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers/qemu/image"
@@ -22,7 +23,7 @@ type Volume interface {
 	RestoreDisk(ctx context.Context, write restic.ExtentWriter, path string, zeroed bool) error
 }
 
-// Volumes returns the volumes in a backup, by disk. The state volume has the name "".
+// Volumes returns the attached disks in a backup as the content of volumes, by disk. The state volume has the name "".
 func (k *Keeper) Volumes(ctx context.Context, place, machine, id string) (map[string]Volume, error) {
 	s, chain, err := k.chain(ctx, place, machine, id)
 	if err != nil {
@@ -31,8 +32,8 @@ func (k *Keeper) Volumes(ctx context.Context, place, machine, id string) (map[st
 	b, volumes := chain[len(chain)-1], map[string]Volume{}
 	for _, f := range b.Files() {
 		switch t, atTarget := s.(*targetLocation); {
-		case f.GetSettings() == nil:
-		case !atTarget:
+		case f.GetSettings() == nil && !slices.Contains(b.GetDisks(), f):
+		case !atTarget || f.GetLink() == "":
 			volumes[f.GetName()] = &layeredVolume{k, place, machine, b.GetId(), f}
 		default:
 			if volumes[f.GetName()], err = t.parts.Find(f.GetLink()); err != nil {
@@ -43,7 +44,7 @@ func (k *Keeper) Volumes(ctx context.Context, place, machine, id string) (map[st
 	return volumes, nil
 }
 
-// layeredVolume is a volume at a destination of the node, which stores it like a disk of the VM's own.
+// layeredVolume is a disk that is stored as a chain of qcow2 files, as at a destination of the node.
 type layeredVolume struct {
 	k                  *Keeper
 	place, machine, id string

@@ -42,6 +42,8 @@ func (m *Manager) serveTarget(ctx context.Context, order *berthv1.VolumeOrder) (
 		return nil, r.Adopt(ctx, order.GetName())
 	case berthv1.VolumeOrder_delete_backups:
 		return nil, r.ForgetCluster(ctx)
+	case berthv1.VolumeOrder_delete_stored:
+		return nil, r.Delete(ctx, order.GetStoredBackups())
 	case berthv1.VolumeOrder_list_stored:
 		all, err := r.Stored(ctx)
 		return &berthv1.VolumeResult{Stored: all}, err
@@ -147,7 +149,7 @@ func (m *Manager) readThrough(ctx context.Context, vm userVM, frozen bool, serie
 }
 
 // restore creates a volume from a backup. The caller holds its lock.
-func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
 	r, err := m.repository(order)
 	if err != nil {
 		return nil, err
@@ -167,6 +169,10 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 		if !v.isDisk() {
 			return found.RestoreDir(ctx, path)
 		}
-		return found.RestoreDisk(ctx, extents.Write, path, true)
+		x := &member{volume: v}
+		reportTo(stream, []*member{x})
+		return found.RestoreDisk(ctx, func(ctx context.Context, path string, size int64, overwrite bool, next func() (int64, []byte, error)) error {
+			return extents.Write(ctx, path, size, overwrite, x.reporting(next))
+		}, path, true)
 	})
 }

@@ -18,7 +18,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOrder) (*berthv1.VolumeResult, error) {
+func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
 	if err := v.needKey(); err != nil {
 		return nil, err
 	}
@@ -29,7 +29,7 @@ func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOr
 		case v.spec.GetImage() != "":
 			return m.createFromImage(ctx, v, cmp.Or(order.GetName(), "auto"))
 		case v.spec.GetRestore() != "":
-			return m.restore(ctx, v, order)
+			return m.restore(ctx, v, order, stream)
 		}
 		return m.createEmpty(ctx, v)
 	})

@@ -70,7 +70,7 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 		return Opened{}, problem.New(problem.Unavailable, BusyField, "the volume is moving to another pool")
 	}
 	if strings.HasPrefix(m.revertOf(c.Alloc).read(), reverting) {
-		return Opened{}, problem.New(problem.Unavailable, BusyField, "the VM is being reverted to a snapshot or restored from a backup")
+		return Opened{}, problem.New(problem.Unavailable, BusyField, "the VM's disks are incomplete until a restore from a backup or a revert to a snapshot has finished")
 	}
 	var v *volume
 	if a := m.find(c); a != nil && a.Ready && a.Lost == "" && !a.startsClients() {

@@ -57,7 +57,7 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	}
 	switch order.GetAction() {
 	case berthv1.VolumeOrder_create:
-		return m.create(ctx, v, order)
+		return m.create(ctx, v, order, stream)
 	case berthv1.VolumeOrder_destroy:
 		return nil, m.do(ctx, v.key, func() error { return m.destroy(ctx, v) })
 	case berthv1.VolumeOrder_update:

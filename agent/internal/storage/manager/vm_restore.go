@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -16,7 +17,7 @@ import (
 )
 
 // The restore of a VM with volumes is a revert whose source is a backup. It reads all of the backup before it
-// powers the VM off. From then on it only goes forward, and the VM cannot start until it has finished.
+// powers the VM off. From then on the VM cannot start until this or a later restore or revert has finished.
 
 // progressInterval is the least time between two reports from within a volume.
 const progressInterval = 500 * time.Millisecond
@@ -37,6 +38,17 @@ func reportTo(stream Stream, members []*member) {
 				_ = stream.Send(&berthv1.FileChunk{Data: data}) // the restore does not depend on it
 			}
 		}
+	}
+}
+
+// reporting returns a source of extents that reports the offsets of next.
+func (x *member) reporting(next func() (int64, []byte, error)) func() (int64, []byte, error) {
+	return func() (int64, []byte, error) {
+		offset, data, err := next()
+		if err == nil {
+			x.report("writing", offset)
+		}
+		return offset, data, err
 	}
 }
 
@@ -78,9 +90,8 @@ func (m *Manager) findParts(ctx context.Context, order *berthv1.VolumeOrder, mem
 	return nil
 }
 
-// restoreVM verifies a backup, and has the driver replace the VM's own files. The driver calls replace.
-func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, members []*member, d drivers.VolumeSnapshotter, id string, replace func() error) error {
-	source := order.GetVm().GetRestore()
+// verifyParts reads the members' parts of a backup completely.
+func (m *Manager) verifyParts(ctx context.Context, order *berthv1.VolumeOrder, members []*member) error {
 	err := m.findParts(ctx, order, members)
 	for i := 0; i < len(members) && err == nil; i++ {
 		if err = cmp.Or(members[i].needKey(), m.checkUnread(members[i])); err == nil {
@@ -88,15 +99,48 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 			err = members[i].part.Verify(ctx)
 		}
 	}
+	return err
+}
+
+// awaitPermission returns once the leader has recorded that a restore is writing. Until then it may be cancelled.
+func awaitPermission(source *berthv1.VMRestore, stream Stream) error {
+	if !source.GetVerifying() {
+		return nil
+	}
+	if err := stream.Send(&berthv1.FileChunk{}); err != nil {
+		return err
+	}
+	_, err := stream.Recv()
+	return err
+}
+
+// restoreVM verifies a backup, and has the driver replace the VM's own files. The driver calls replace. d is nil
+// if the VM cannot start.
+func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, stream Stream, members []*member, d drivers.VolumeSnapshotter, id string, replace func() error) error {
+	op, source := order.GetVm(), order.GetVm().GetRestore()
+	err := m.verifyParts(ctx, order, members)
 	var layers []drivers.DiskLayers
-	if err == nil {
+	if err == nil && !source.GetVolumesOnly() {
 		var done func()
 		backups, place := m.vmBackups(order)
-		_, layers, done, err = backups.AllLayers(ctx, place, source.GetMachine(), source.GetId(), func(string, uint64, uint64) {})
+		_, layers, done, err = backups.AllLayers(ctx, place, source.GetMachine(), source.GetId(), func(string, uint64, uint64) {}, op.GetSnapshot().GetVolumes()...)
 		defer done()
 	}
+	if d == nil && slices.ContainsFunc(layers, func(l drivers.DiskLayers) bool { return l.Kind == drivers.FileDisk }) {
+		return problem.New(problem.Conflict, "id", "the backup has disks that are not volumes, which cannot be restored before the VM has started").
+			WithRemedy("first restore the incomplete disks with -disk")
+	}
 	if err == nil {
-		err = d.RestoreWith(ctx, id, layers, m.commitOf(order.GetVm()), replace)
+		err = awaitPermission(source, stream)
+	}
+	switch {
+	case err != nil:
+	case d == nil:
+		err = replace()
+	case source.GetVolumesOnly():
+		err = d.RevertWith(ctx, id, "of backup "+source.GetId(), false, drivers.Devices{}, m.commitOf(op), replace)
+	default:
+		err = d.RestoreWith(ctx, id, layers, m.commitOf(op), replace)
 	}
 	// The leader would repeat the order. It still does if a volume has been changed.
 	if problem.Is(err, problem.Unavailable) || problem.Is(err, problem.Internal) {
@@ -107,10 +151,10 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, mem
 	return err
 }
 
-// overwriteFrom writes a disk's backup to an unused volume. It is not atomic, so the caller must repeat it until
-// it succeeds.
-func (m *Manager) overwriteFrom(ctx context.Context, v *volume, held *attachment, part vmbackup.Volume, report func(step string, offset int64)) error {
-	if err := v.needKey(); err != nil {
+// overwriteMember writes a member's part of a backup to its unused volume. It is not atomic, so the caller must repeat
+// it until it succeeds.
+func (m *Manager) overwriteMember(ctx context.Context, x *member, held *attachment) error {
+	if err := x.needKey(); err != nil {
 		return err
 	}
 	write := func(ctx context.Context, path string, size int64, full bool, next func() (int64, []byte, error)) error {
@@ -118,19 +162,13 @@ func (m *Manager) overwriteFrom(ctx context.Context, v *volume, held *attachment
 			return extents.Write(ctx, path, size, false, next)
 		}
 		// A volume that has grown gets zeros at its end. Holes in an encrypted one would not read as zeros.
-		return extents.Replace(ctx, path, v.bytes(), v.image.Thick || v.spec.GetEncrypted(), func() (int64, []byte, error) {
-			offset, data, err := next()
-			if err == nil {
-				report("writing", offset)
-			}
-			return offset, data, err
-		})
+		return extents.Replace(ctx, path, x.bytes(), x.image.Thick || x.spec.GetEncrypted(), x.reporting(next))
 	}
-	err := m.withDevice(ctx, v, held, func(a *attachment) error {
-		return a.stack().Overwrite(ctx, func(path string) error { return part.RestoreDisk(ctx, write, path, false) })
+	err := m.withDevice(ctx, x.volume, held, func(a *attachment) error {
+		return a.stack().Overwrite(ctx, func(path string) error { return x.part.RestoreDisk(ctx, write, path, false) })
 	})
 	if err == nil {
-		report("writing", v.bytes())
+		x.report("writing", x.bytes())
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/berthd/berth/agent/internal/storage"
@@ -30,12 +31,24 @@ type member struct {
 	attached *attachment
 }
 
-// serveVM performs a snapshot_vm or revert_vm order with the locks of all its volumes.
+// serveVM performs a snapshot_vm or revert_vm order.
 func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
 	op := order.GetVm()
 	if alloc := op.GetAllocId(); alloc != "" && !validID.MatchString(alloc) || len(order.GetVolumes()) == 0 || op.GetSnapshot().GetId() == "" && op.GetRestore() == nil {
 		return nil, problem.New(problem.Invalid, "vm", "the order has an invalid allocation, no volumes or no snapshot")
 	}
+	result, err := m.serveMembers(ctx, order, stream)
+	// An error would cancel a revert, which must not happen once it has changed anything.
+	if err != nil && order.GetAction() == berthv1.VolumeOrder_revert_vm &&
+		(m.revertOf(op.GetAllocId()).read() == reverting+op.GetId() || problem.Is(err, problem.Unavailable) || ctx.Err() != nil) {
+		return &berthv1.VolumeResult{Unfinished: problem.From(err).Error()}, nil
+	}
+	return result, err
+}
+
+// serveMembers performs the order of serveVM with the locks of all its volumes.
+func (m *Manager) serveMembers(ctx context.Context, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
+	op := order.GetVm()
 	var members []*member
 	var keys []string
 	for _, access := range order.GetVolumes() {
@@ -66,7 +79,7 @@ func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder, strea
 			}
 		}
 		if order.GetAction() == berthv1.VolumeOrder_revert_vm {
-			return &berthv1.VolumeResult{}, m.revertVM(ctx, order, members)
+			return &berthv1.VolumeResult{}, m.revertVM(ctx, order, stream, members)
 		}
 		return m.snapshotVM(ctx, order, members)
 	}
@@ -75,13 +88,7 @@ func (m *Manager) serveVM(ctx context.Context, order *berthv1.VolumeOrder, strea
 		inner := run
 		run = func() (*berthv1.VolumeResult, error) { return locked(ctx, m, key, inner) }
 	}
-	result, err := run()
-	// An error would cancel a revert, which must not happen once it has changed anything.
-	if err != nil && order.GetAction() == berthv1.VolumeOrder_revert_vm &&
-		(m.revertOf(op.GetAllocId()).read() == reverting+op.GetId() || problem.Is(err, problem.Unavailable) || ctx.Err() != nil) {
-		return &berthv1.VolumeResult{Unfinished: problem.From(err).Error()}, nil
-	}
-	return result, err
+	return run()
 }
 
 var errNotRunning = problem.New(problem.Unavailable, "", "the VM is starting or stopping")
@@ -201,7 +208,7 @@ func (m *Manager) revertOf(alloc string) progressFile {
 }
 
 // revertVM begins or continues a revert.
-func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, members []*member) error {
+func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, stream Stream, members []*member) error {
 	op := order.GetVm()
 	progress := m.revertOf(op.GetAllocId())
 	replace := func() error {
@@ -233,27 +240,48 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, memb
 		return replace()
 	}
 	d, id, err := m.vmOf(op)
-	if errors.Is(err, errNotRunning) && !slices.ContainsFunc(members, func(x *member) bool { return x.attached != nil }) {
+	switch {
+	case errors.Is(err, errNotRunning) && m.cannotStart(op.GetAllocId(), members):
+	case errors.Is(err, errNotRunning) && !slices.ContainsFunc(members, func(x *member) bool { return x.attached != nil }):
 		return problem.New(problem.Conflict, "alloc_id", "the VM has exited").WithRemedy("revert it when it has started again")
-	} else if err != nil {
+	case err != nil:
 		return err
 	}
 	if op.GetRestore() != nil {
-		err = retryUnknownVM(m.restoreVM(ctx, order, members, d, id, replace))
+		err = retryUnknownVM(m.restoreVM(ctx, order, stream, members, d, id, replace))
 	} else {
-		for _, x := range members {
-			if err := m.checkRevert(ctx, x); err != nil {
-				return problem.New(problem.Conflict, "", "cannot revert volume %s: %w", x.image.Label, err)
-			}
-		}
-		removed := drivers.Devices{Disks: op.GetRemovedDisks(), NICs: op.GetRemovedNetworks()}
-		err = retryUnknownVM(d.RevertWith(ctx, id, order.GetName(), op.GetSnapshot().GetOwnDisks(), removed, m.commitOf(op), replace))
+		err = retryUnknownVM(m.revertToSnapshot(ctx, order, members, d, id, replace))
 	}
 	if err != nil && progress.read() == reverted+op.GetId() {
 		m.log.Warn("a reverted VM did not start; its restart policy applies", "alloc", op.GetAllocId(), "error", err)
 		return nil
 	}
 	return err
+}
+
+// cannotStart reports whether a VM is kept from starting by a revert or a restore that was abandoned.
+func (m *Manager) cannotStart(alloc string, members []*member) bool {
+	return strings.HasPrefix(m.revertOf(alloc).read(), reverting) ||
+		slices.ContainsFunc(members, func(x *member) bool { return x.attached == nil && x.state.GetRestore().Incomplete() })
+}
+
+// revertToSnapshot is like restoreVM for a snapshot.
+func (m *Manager) revertToSnapshot(ctx context.Context, order *berthv1.VolumeOrder, members []*member, d drivers.VolumeSnapshotter, id string, replace func() error) error {
+	for _, x := range members {
+		if err := m.checkRevert(ctx, x); err != nil {
+			return problem.New(problem.Conflict, "", "cannot revert volume %s: %w", x.image.Label, err)
+		}
+	}
+	op := order.GetVm()
+	switch own := op.GetSnapshot().GetOwnDisks(); {
+	case d != nil:
+		removed := drivers.Devices{Disks: op.GetRemovedDisks(), NICs: op.GetRemovedNetworks()}
+		return d.RevertWith(ctx, id, order.GetName(), own, removed, m.commitOf(op), replace)
+	case own:
+		return problem.New(problem.Conflict, "", "the snapshot has disks that are not volumes, which cannot be reverted before the VM has started").
+			WithRemedy("first restore the incomplete disks from a backup")
+	}
+	return replace()
 }
 
 // checkUnread refuses a volume that cannot be detached.
@@ -316,7 +344,7 @@ func (m *Manager) revertMember(ctx context.Context, x *member, alloc string) err
 // replaceMember replaces a volume's content, through held unless that is nil.
 func (m *Manager) replaceMember(ctx context.Context, x *member, held *attachment) error {
 	if x.part != nil {
-		return m.overwriteFrom(ctx, x.volume, held, x.part, x.report)
+		return m.overwriteMember(ctx, x, held)
 	}
 	if held == nil {
 		if err := m.revert(ctx, x.volume, x.snapshotter, x.snapshot); !problem.Is(err, problem.Unsupported) {

@@ -172,7 +172,7 @@ func TestInterruptedRevertOfVM(t *testing.T) {
 	}
 	n.restart()
 	_, err = n.Open(t.Context(), storagetest.Claim("a", n.volumes[0]))
-	wantError(t, err, problem.Unavailable, "being reverted")
+	wantError(t, err, problem.Unavailable, "are incomplete")
 	show()
 	n.complete(berthv1.VolumeOrder_revert_vm)
 	n.want(1)

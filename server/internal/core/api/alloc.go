@@ -3,11 +3,15 @@ package api
 import (
 	"context"
 	"iter"
+	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // allocService manages allocations. alloc_access.go serves logs, exec and files.
@@ -23,6 +27,9 @@ func (s allocService) ListAllocs(ctx context.Context, q *berthv1.ListAllocsReque
 	}
 	return rpc.Read(ctx, s.a.backend, q, topicsOfAllocs(q), func(view *state.View) (*berthv1.ListAllocsResponse, error) {
 		items, next, err := p.Page(ctx, pageOfAllocs(view, q, p), (*berthv1.Alloc).GetId)
+		for i, alloc := range items {
+			items[i] = withRestore(view, alloc)
+		}
 		return &berthv1.ListAllocsResponse{Allocs: items, NextPageToken: next}, err
 	})
 }
@@ -69,8 +76,18 @@ func (s allocService) GetAlloc(ctx context.Context, q *berthv1.GetAllocRequest) 
 	}
 	topics := []state.Topic{{Table: state.TableAllocs, Key: alloc.GetId()}}
 	return rpc.Read(ctx, s.a.backend, q, topics, func(view *state.View) (*berthv1.Alloc, error) {
-		return rpc.Allocs.Find(view, alloc.GetId())
+		current, err := rpc.Allocs.Find(view, alloc.GetId())
+		return withRestore(view, current), err
 	})
+}
+
+// withRestore returns an allocation, which may be nil, with the restore of its volumes. It does not modify alloc.
+func withRestore(view *state.View, alloc *berthv1.Alloc) *berthv1.Alloc {
+	if restore := volumerules.RestoreOfAlloc(view, alloc, time.Now()); restore != nil {
+		alloc = proto.CloneOf(alloc)
+		alloc.Restore = restore
+	}
+	return alloc
 }
 
 func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest) (*berthv1.StopAllocResponse, error) {

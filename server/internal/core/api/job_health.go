@@ -40,6 +40,8 @@ type healthEntry struct {
 type healthInputs struct {
 	job                        weak.Pointer[berthv1.Job]
 	allocs, evals, deployments uint64
+	// volumes is 0 unless jobhealth.ReadsVolumes.
+	volumes uint64
 }
 
 // of returns a job's counts and health. Callers must not modify them.
@@ -49,6 +51,9 @@ func (c *healthCache) of(view *state.View, job *berthv1.Job) ([]*berthv1.GroupSu
 	inputs := healthInputs{job: weak.Make(job), allocs: revised(state.TableAllocs), evals: revised(state.TableEvaluations)}
 	deployment := newestDeployment(view, job)
 	inputs.deployments = deployment.GetModifyRevision()
+	if jobhealth.ReadsVolumes(job) {
+		inputs.volumes = view.Revised(state.Topic{Table: state.TableVolumes})
+	}
 	c.mu.Lock()
 	e := c.entries[key]
 	c.mu.Unlock()

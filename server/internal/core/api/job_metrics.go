@@ -69,7 +69,7 @@ func (c jobCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	for _, s := range []string{
-		berthv1.JobHealthy, berthv1.JobStarting, berthv1.JobDegraded, berthv1.JobCrashLooping,
+		berthv1.JobHealthy, berthv1.JobStarting, berthv1.JobRestoring, berthv1.JobDegraded, berthv1.JobCrashLooping,
 		berthv1.JobWaiting, berthv1.JobFailed, berthv1.JobComplete, berthv1.JobHealthStopped,
 	} {
 		gauge(jobsMetric, counts[s], s)

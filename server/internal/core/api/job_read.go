@@ -10,6 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/workload/jobhealth"
 )
 
 // jobService manages jobs. Writes are in job_write.go.
@@ -36,7 +37,7 @@ func (s jobService) ListJobs(ctx context.Context, q *berthv1.ListJobsRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	topics := []state.Topic{{Table: state.TableJobs}, {Table: state.TableAllocs}, {Table: state.TableEvaluations}}
+	topics := []state.Topic{{Table: state.TableJobs}, {Table: state.TableAllocs}, {Table: state.TableEvaluations}, {Table: state.TableVolumes}}
 	return rpc.Read(ctx, s.a.backend, s.a.health.untilExpiry(q, ""), topics, func(view *state.View) (*berthv1.ListJobsResponse, error) {
 		listed := rpc.FilterSeq(rpc.JobsFromPageStart(view, rpc.NamespaceOf(q), p), func(job *berthv1.Job) bool { return q.GetOwned() || job.GetOwner() == "" })
 		jobs, next, err := p.Page(ctx, s.a.summaries(view, listed), summaryKey)
@@ -99,8 +100,10 @@ func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusReq
 		{Table: state.TableJobs, Key: key}, {Table: state.TableAllocs, Key: key}, {Table: state.TableEvaluations, Key: key},
 		{Table: state.TableDeployments, Key: key},
 	}
-	if s.a.store.View().Job(ns, q.GetJob()).IsParent() {
+	if job := s.a.store.View().Job(ns, q.GetJob()); job.IsParent() {
 		topics[0].Key = "" // the status includes its child jobs
+	} else if jobhealth.ReadsVolumes(job) {
+		topics = append(topics, state.Topic{Table: state.TableVolumes})
 	}
 	return rpc.Read(ctx, s.a.backend, s.a.health.untilExpiry(q, key), topics, func(view *state.View) (*berthv1.JobStatus, error) {
 		job, err := findJob(view, ns, q.GetJob())

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 	"github.com/berthd/berth/server/internal/health"
 	"github.com/berthd/berth/server/internal/image"
+	"github.com/berthd/berth/server/internal/storage/backup"
 	"github.com/berthd/berth/server/internal/traffic/certificates"
 )
 
@@ -45,6 +46,7 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 		Servers:                s.diagnoseServers(ctx), Certificates: certificateDeadlines(view), Backups: s.a.features.Backup.Deadlines(view),
 		LostImages: s.a.features.Image.Keeper.LostImages(ctx, view), SharedClones: image.SharedClones(view),
 	}
+	in.UnreplacedDestinations = backup.UnreplacedDestinations(view)
 	in.OldDefaults = health.OldDefaults(s.a.features.All, view, in.Now)
 	if r, status := storagekind.ClusterBackupOf(view); r != nil {
 		in.ClusterBackup, in.ClusterBackupFault = status.GetLastBackup(), r.GetStatus().GetReason()

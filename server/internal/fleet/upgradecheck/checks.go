@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 )
@@ -178,6 +179,9 @@ func (c *checker) certificates() string {
 }
 
 func (c *checker) backups() string {
+	if len(c.UnreplacedDestinations) > 0 {
+		c.findings = append(c.findings, storagekind.DestinationsFinding(c.UnreplacedDestinations))
+	}
 	var saved time.Time
 	if t := c.ClusterBackup.GetTime(); t != nil {
 		saved = t.AsTime()

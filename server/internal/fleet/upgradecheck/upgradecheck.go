@@ -2,8 +2,8 @@
 // Check is a pure function of what the API has collected. Voters.Risk decides the same for one host,
 // before automation disrupts it.
 //
-// A finding fails if restarting a server could stop the cluster or lock hosts out. Everything else
-// that an operator should know is a warning.
+// A finding fails if restarting a server could stop the cluster or lock hosts out, or if backups have
+// no place to go. Everything else that an operator should know is a warning.
 package upgradecheck
 
 import (
@@ -54,6 +54,8 @@ type Input struct {
 	// the resource is not ready.
 	ClusterBackup      *berthv1.ClusterBackup
 	ClusterBackupFault string
+	// UnreplacedDestinations names the nodes that have agent.backups, if the cluster has no default backup target.
+	UnreplacedDestinations []string
 	// LostImages names the images that have a file which no reachable server stores.
 	LostImages []string
 	// SharedClones names the shared images that hold the disks of cloned VMs.

@@ -49,7 +49,15 @@ func (s subject) describeVolumeUpdate(before, after *berthv1.Volume) {
 	if fields := changedFields(before.GetSpec(), after.GetSpec()); len(fields) > 0 {
 		s.emit(event{action: "updated", detail: changed(fields)})
 	}
-	if op := is.GetOperation(); op != nil && was.GetOperation() == nil && s.b.entry.GetActor() != nil && operations[op.GetAction()] != "" {
+	if source := is.GetOperation().GetVm().GetRestore(); source != nil && was.GetOperation() == nil {
+		s.emit(event{action: "requested", summary: "requested the restore of %s from a backup", detail: source.GetId()})
+	} else if r := is.GetRestore(); r != nil && is.GetOperation() == nil && !r.GetTime().AsTime().Equal(was.GetRestore().GetTime().AsTime()) {
+		summary := "the restore of %s ended without changing it"
+		if r.Incomplete() {
+			summary = "a restore or revert left %s incomplete"
+		}
+		s.emit(event{action: "failed", summary: summary, detail: r.GetReason(), warning: true})
+	} else if op := is.GetOperation(); op != nil && was.GetOperation() == nil && s.b.entry.GetActor() != nil && operations[op.GetAction()] != "" {
 		s.emit(event{action: "requested", summary: operations[op.GetAction()], detail: op.GetName()})
 	}
 	for _, snapshot := range missing(is.GetSnapshots(), was.GetSnapshots(), (*berthv1.VolumeSnapshot).GetName) {

@@ -20,6 +20,7 @@ const backupGrace = time.Hour
 func (a *Service) health() feature.HealthSource {
 	return feature.HealthSource{Find: func(_ context.Context, r *feature.Report) {
 		addTargets(r)
+		addDestinations(r)
 		for v := range volumerules.Live(r.View, "") {
 			if v.GetSpec() != nil {
 				p := feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), NextStep: feature.Command("volume status", v.GetNamespace(), v.GetName())}

@@ -20,6 +20,8 @@ var permissions = permit.Rules{
 	"BackupService/CaptureImages":        permit.OnBackup(acl.Storage), // the handler authorizes the destination
 	"BackupService/RestoreBackupVolumes": permit.OnBackup(acl.Storage),
 	"BackupService/ListStoredBackups":    permit.Listing(acl.Read).Or(acl.Backup),
+	"BackupService/CancelRestore":        permit.InNamespace(acl.Storage),
+	"BackupService/DeleteBackups":        permit.InNamespace(acl.Storage).Transfer(),
 	"BackupService/AdoptBackups":         onAllData(),
 	"BackupService/VerifyBackupTarget":   permit.Everywhere(acl.ClusterWrite).Or(acl.Backup).Transfer(),
 }

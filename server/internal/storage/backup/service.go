@@ -13,9 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
-	"github.com/berthd/berth/server/internal/storage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
-	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
 // backupService copies VM disks. Agents create the copies, and the server streams them through
@@ -95,6 +93,10 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if q.GetKeep() > maxKeep {
 		return problem.New(problem.Invalid, "keep", "%d exceeds the maximum of %d", q.GetKeep(), maxKeep)
 	}
+	if place := q.GetPlace(); place != "" && !strings.HasPrefix(place, berthv1.TargetPlacePrefix) {
+		return problem.New(problem.Invalid, "place", "backups go only to backup targets, and a node's destinations are read-only").
+			WithRemedy(`omit the place, or use "target:NAME"`)
+	}
 	q = proto.CloneOf(q)
 	alloc, job, _, err := s.a.LocateTask(ctx, q.GetAllocId(), &q.Task)
 	if err != nil {
@@ -105,21 +107,10 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
 		q.Keep, o.Policy = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep()), group.GetBackup()
 	}
-	places := []string{q.GetPlace()}
-	if q.GetPlace() == "" {
-		places = s.defaultPlaces(o.GetMachine(), group, q.GetTask())
-	}
-	q.Place = places[0]
 	if o.Volumes, err = volumesOf(view, alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask()); err != nil {
 		return err
 	}
 	created, err := s.orderBackup(ctx, alloc, o, onFrame)
-	if problem.Is(err, problem.Unsupported) && len(places) > 1 { // the node has no location, or no restic
-		q.Place = places[1]
-		if b, fallback := s.orderBackup(ctx, alloc, o, onFrame); !problem.Is(fallback, problem.Unsupported) {
-			created, err = b, fallback
-		}
-	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
 		s.a.latest.noteBackup(o.GetMachine(), created, err)
 	}
@@ -161,39 +152,6 @@ func backupVMName(alloc *berthv1.Alloc, task string) string {
 	return alloc.GetNamespace() + "/" + alloc.Name() + "/" + task
 }
 
-// resolveRef returns the node to ask for backups, and fills in the VM's name and the place.
-func (s backupService) resolveRef(ctx context.Context, q *berthv1.BackupRef) (_ *berthv1.BackupRef, node *berthv1.Node, err error) {
-	q = proto.CloneOf(q)
-	var group *berthv1.Group
-	if q.GetAllocId() != "" {
-		var alloc *berthv1.Alloc
-		if alloc, _, node, err = s.a.LocateTask(ctx, q.GetAllocId(), &q.Task); err != nil {
-			return nil, nil, err
-		}
-		group = s.groupOf(alloc)
-		q.AllocId, q.Machine, q.Place = alloc.GetId(), cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask())), placeOf(q.GetPlace(), group)
-	}
-	switch target, atTarget := strings.CutPrefix(cmp.Or(q.GetPlace(), berthv1.TargetPlacePrefix+defaultTarget), berthv1.TargetPlacePrefix); {
-	case q.GetNode() != "":
-		node, err = rpc.FindNode(s.a.Store.View(), q.GetNode())
-	case node != nil:
-	case q.GetAllocId() != "" && (q.GetPlace() == "" || !atTarget):
-		err = problem.New(problem.NotFound, "alloc_id", "the allocation's node was removed").WithRemedy("specify another node that can access the backups")
-	case q.GetMachine() == "" || !atTarget:
-		err = problem.New(problem.Invalid, "alloc_id", "specify an allocation or a node")
-	default:
-		q.Place = berthv1.TargetPlacePrefix + target
-		node, err = volumes.TargetNode(s.a.Store.View(), target)
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	if q.GetPlace() == "" {
-		q.Place = s.findPlace(ctx, q, node, group)
-	}
-	return q, node, nil
-}
-
 func (s backupService) request(ctx context.Context, node *berthv1.Node, order *berthv1.StreamOrder, onFrame func(*berthv1.StreamFrame) error) error {
 	if err := s.withTarget(order); err != nil {
 		return err
@@ -208,31 +166,55 @@ func (s backupService) request(ctx context.Context, node *berthv1.Node, order *b
 }
 
 func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*berthv1.ListBackupsResponse, error) {
+	if q.GetSelected() {
+		return s.listSelected(ctx, q)
+	}
+	from, err := s.locate(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	all, err := s.withDestination(ctx, from)
+	if all == nil && err == nil {
+		all, err = s.list(ctx, from.ref, from.node)
+	}
+	return &berthv1.ListBackupsResponse{Backups: all}, err
+}
+
+// listSelected returns the backup that a restore would select. A client confirms the restore with it.
+func (s backupService) listSelected(ctx context.Context, q *berthv1.BackupRef) (*berthv1.ListBackupsResponse, error) {
 	q, node, err := s.resolveRef(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	listed, err := s.list(ctx, q, node)
-	view := s.a.Store.View()
-	if alloc := view.Alloc(q.GetAllocId()); alloc != nil && q.GetSelected() { // a client confirms a restore with this
-		vm := volumerules.VMOf(view, alloc, rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup()), q.GetTask())
-		for _, b := range listed.GetBackups() {
-			_, b.OmittedDisks = splitVolumes(view, vm, b)
-		}
+	b, err := s.selected(ctx, q, node)
+	if err != nil {
+		return nil, err
 	}
-	return listed, err
+	view := s.a.Store.View()
+	if alloc := view.Alloc(q.GetAllocId()); alloc != nil {
+		_, b.OmittedDisks = splitVolumes(view, volumerules.VMOf(view, alloc, rpc.JobOfAlloc(view, alloc).GroupNamed(alloc.GetGroup()), q.GetTask()), b)
+	}
+	return &berthv1.ListBackupsResponse{Backups: []*berthv1.Backup{b}}, nil
 }
 
-func (s backupService) list(ctx context.Context, q *berthv1.BackupRef, node *berthv1.Node) (*berthv1.ListBackupsResponse, error) {
+func (s backupService) list(ctx context.Context, q *berthv1.BackupRef, node *berthv1.Node) ([]*berthv1.Backup, error) {
 	var found *berthv1.ListBackupsResponse
 	err := s.request(ctx, node, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListBackups{ListBackups: q}}, func(f *berthv1.StreamFrame) error {
 		found = f.GetBackups()
 		return nil
 	})
+	if err == nil {
+		found, err = rpc.CheckResponse(found)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return rpc.CheckResponse(found)
+	if target, atTarget := strings.CutPrefix(q.GetPlace(), berthv1.TargetPlacePrefix); atTarget {
+		for _, b := range found.GetBackups() {
+			b.Target = target
+		}
+	}
+	return found.GetBackups(), nil
 }
 
 func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) error {
@@ -244,33 +226,4 @@ func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) err
 	err = s.request(stream.Context(), node, order, forwardFrames(stream))
 	namespace, _, _ := strings.Cut(q.GetMachine(), "/")
 	return s.noteOutcome(stream.Context(), order.GetBackupAccess(), namespace, err)
-}
-
-// RestoreAlloc runs on the leader, which records the restore of volumes.
-func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyFrames) error {
-	q = proto.CloneOf(q)
-	alloc, job, node, err := s.a.LocateTask(stream.Context(), q.GetAllocId(), &q.Task)
-	if err != nil {
-		return err
-	}
-	if err := storage.CheckUnprotectedDisks(s.a.Store.View(), alloc.GetId(), "replace"); err != nil {
-		return err
-	}
-	ref, _, err := s.resolveRef(stream.Context(), &berthv1.BackupRef{AllocId: alloc.GetId(), Task: q.GetTask(), Machine: q.GetMachine(), Place: q.GetPlace(), Id: q.GetId()})
-	if err != nil {
-		return err
-	}
-	vm := volumerules.VMOf(s.a.Store.View(), alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask())
-	if done, err := s.restoreWithVolumes(vm, ref, node, stream); done || err != nil {
-		return err
-	}
-	q.Machine, q.Place, q.Id = ref.GetMachine(), ref.GetPlace(), ref.GetId()
-	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
-	if err := s.withTarget(order); err != nil {
-		return err
-	}
-	if err := s.withScope(stream.Context(), order); err != nil {
-		return err
-	}
-	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))
 }

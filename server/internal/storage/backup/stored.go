@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -38,6 +39,32 @@ func (s backupService) AdoptBackups(ctx context.Context, q *berthv1.AdoptBackups
 	}
 	adopted, err := s.a.volumes.AdoptBackups(ctx, namespace, q.GetTarget(), q.GetOwner())
 	return &berthv1.ListStoredBackupsResponse{Backups: adopted}, err
+}
+
+// DeleteBackups runs on the leader, which starts no backup to the repository meanwhile.
+func (s backupService) DeleteBackups(ctx context.Context, q *berthv1.DeleteBackupsRequest) (*berthv1.ListStoredBackupsResponse, error) {
+	namespace := rpc.NamespaceOf(q)
+	if _, err := rpc.FindNamespace(s.a.Store.View(), namespace); err != nil {
+		return nil, err
+	}
+	deleted, remaining, err := s.a.volumes.DeleteBackups(ctx, namespace, q.GetTarget(), q.GetSourceId(), q.GetIds())
+	if err == nil && deleted[0].GetKind() == "vm" {
+		s.a.latest.noteDeletion(deleted[len(deleted)-1], remaining)
+	}
+	return &berthv1.ListStoredBackupsResponse{Backups: deleted}, err
+}
+
+// noteDeletion records that a VM's backup is gone, and that those in remaining are not.
+func (l *latestBackups) noteDeletion(deleted *berthv1.StoredBackup, remaining []*berthv1.StoredBackup) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	vm := deleted.GetNamespace() + "/" + deleted.GetName()
+	if b, known := l.byVM[vm]; known && !b.newest.After(deleted.GetCreateTime().AsTime()) {
+		if b.newest = (time.Time{}); len(remaining) > 0 {
+			b.newest = remaining[len(remaining)-1].GetCreateTime().AsTime()
+		}
+		l.byVM[vm] = b
+	}
 }
 
 func (s backupService) VerifyBackupTarget(ctx context.Context, q *berthv1.VerifyBackupTargetRequest) (*berthv1.BackupTargetStatus, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -39,6 +38,9 @@ func volumesOf(view *state.View, alloc *berthv1.Alloc, group *berthv1.Group, tas
 		}
 		if op := v.GetState().GetOperation(); op != nil && op.GetAction() == berthv1.VolumeOperation_revert {
 			return nil, volumerules.Busy(v)
+		}
+		if err := volumerules.Incomplete(v); err != nil { // retention would replace the good backups
+			return nil, err
 		}
 		settings := proto.CloneOf(v.GetSpec())
 		settings.Clone, settings.Image, settings.Restore = "", "", ""
@@ -79,92 +81,10 @@ func (s backupService) selected(ctx context.Context, ref *berthv1.BackupRef, nod
 	if err != nil {
 		return nil, err
 	}
-	if len(listed.GetBackups()) != 1 {
-		return nil, problem.New(problem.Internal, "node", "the agent on %s selected %d backups instead of one", node.GetName(), len(listed.GetBackups()))
+	if len(listed) != 1 {
+		return nil, problem.New(problem.Internal, "node", "the agent on %s selected %d backups instead of one", node.GetName(), len(listed))
 	}
-	return listed.GetBackups()[0], nil
-}
-
-// restoreWithVolumes restores a VM in place, and reports true, if the backup has any of its volumes. Otherwise
-// the VM's node restores it alone, and ref may now have the backup's ID.
-func (s backupService) restoreWithVolumes(vm *volumerules.VM, ref *berthv1.BackupRef, node *berthv1.Node, stream copyFrames) (bool, error) {
-	ref.Definition = true
-	b, err := s.selected(stream.Context(), ref, node)
-	if err != nil {
-		return false, err
-	}
-	ref.Id, ref.Definition = b.GetId(), false
-	parts, err := restoredVolumes(s.a.Store.View(), vm, b)
-	if err != nil || len(parts) == 0 {
-		return false, err
-	}
-	if vm, err = s.a.RestoredSettings(stream.Context(), vm, b); err != nil {
-		return false, err
-	}
-	b.Job, b.Resource = nil, nil // the caller may lack the permission to read them
-	send := func(p *berthv1.CopyProgress) error {
-		return stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Progress{Progress: p}})
-	}
-	if err := send(&berthv1.CopyProgress{Step: "verifying the backup, and then writing the disks"}); err != nil {
-		return false, err
-	}
-	report := func(p *berthv1.CopyProgress) { _ = send(p) } // a broken stream cancels its context
-	if err := s.a.volumes.RestoreVM(stream.Context(), vm, parts, restoreSource(ref), report); err != nil {
-		return false, err
-	}
-	return true, stream.Send(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: b}})
-}
-
-// restoreSource returns a resolved reference as the volumes' records store it, which is without a password.
-func restoreSource(ref *berthv1.BackupRef) *berthv1.VMRestore {
-	source := &berthv1.VMRestore{Machine: ref.GetMachine(), Id: ref.GetId(), Place: ref.GetPlace()}
-	if target, ok := strings.CutPrefix(ref.GetPlace(), berthv1.TargetPlacePrefix); ok {
-		source.Target, source.Place = target, ""
-	} else if u, err := url.Parse(ref.GetPlace()); err == nil && u.User != nil {
-		source.Place = u.Redacted()
-	}
-	return source
-}
-
-// isVolumeIn reports whether a volume is the one in a backup's entry, which may be nil, or was restored under its name.
-func isVolumeIn(f *berthv1.BackupDisk, v *berthv1.Volume) bool {
-	source, _, _ := strings.Cut(v.GetSpec().GetRestore(), "@")
-	return f != nil && (f.GetVolumeId() == v.GetState().GetId() || f.GetVolume() == v.GetName() && source == v.GetName())
-}
-
-// splitVolumes returns the VM's writable volumes that a restore overwrites, and the disks of those that it keeps.
-func splitVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup) (restored []*berthv1.VMSnapshotVolume, kept []string) {
-	for i, p := range vm.Parts {
-		switch f, v := b.VolumeDisk(p.GetDisk()), vm.Volumes[i]; {
-		case p.GetDisk() == "": // the driver saves the restored UEFI variables and TPM state to any state volume
-			if f != nil {
-				restored = append(restored, p)
-			}
-		// A VM without own disks is refused for a volume in use, because hardly anything would be restored.
-		case isVolumeIn(f, v) && (len(vm.OwnDisks()) == 0 || vm.OtherUser(s, v) == nil):
-			restored = append(restored, p)
-		default:
-			kept = append(kept, p.GetDisk())
-		}
-	}
-	return restored, kept
-}
-
-// restoredVolumes returns the volumes that a restore overwrites, and sets the backup's OmittedDisks to the others.
-func restoredVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup) (parts []*berthv1.VMSnapshotVolume, _ error) {
-	for _, name := range vm.OwnDisks() {
-		if f := b.VolumeDisk(name); f != nil {
-			return nil, problem.New(problem.Conflict, "id", "disk %q is a disk of the VM's own, but was volume %q in the backup", name, f.GetVolume()).
-				WithRemedy("make it a volume again, or restore that disk as a new volume with -disk")
-		}
-	}
-	parts, b.OmittedDisks = splitVolumes(s, vm, b)
-	if len(b.GetDisks()) > 0 && !slices.ContainsFunc(parts, func(p *berthv1.VMSnapshotVolume) bool { return p.GetDisk() != "" }) &&
-		!slices.ContainsFunc(b.GetDisks(), func(f *berthv1.BackupDisk) bool { return f.GetSettings() == nil }) {
-		return nil, problem.New(problem.Conflict, "id", "backup %s has none of the VM's writable volumes, and a restore overwrites no others", b.GetId()).
-			WithRemedy("restore it as a clone, or restore its disks as new volumes with -disk")
-	}
-	return parts, nil
+	return listed[0], nil
 }
 
 // sources returns the value of VolumeSpec.restore for each volume that a request names.

@@ -105,3 +105,44 @@ func TestBackupRecordsAddressesOfVM(t *testing.T) {
 		t.Errorf("the backup has the addresses %q", got)
 	}
 }
+
+func TestRestoreOfSingleDisks(t *testing.T) {
+	perInstance := &berthv1.VolumeRequest{Name: "adopted", Source: "adopted", PerInstance: &berthv1.VolumeSpec{}}
+	b, vm := &berthv1.Backup{}, &volumerules.VM{Alloc: &berthv1.Alloc{}, Group: &berthv1.Group{Volumes: []*berthv1.VolumeRequest{perInstance}}}
+	for _, disk := range []string{"root", "data", "namesake", "adopted", "attached", ""} {
+		f := &berthv1.BackupDisk{Name: disk, VolumeId: disk + "-id", Settings: &berthv1.VolumeSpec{}}
+		v := &berthv1.Volume{Name: disk, State: &berthv1.VolumeState{Id: disk + "-id"}}
+		switch disk {
+		case "namesake":
+			v.State.Id = "other-id"
+		case "adopted":
+			f.Settings, v.Name = nil, volumerules.GrantOf(perInstance, "", 0).GetName()
+		case "attached": // an unrelated volume has taken the place of a disk of the VM's own
+			f.Settings = nil
+		}
+		if vm.Parts, vm.Volumes = append(vm.Parts, &berthv1.VMSnapshotVolume{Disk: disk}), append(vm.Volumes, v); disk != "" {
+			b.Disks = append(b.Disks, f)
+		} else {
+			b.Extras = append(b.Extras, f)
+		}
+	}
+	view := state.New().View()
+	parts, err := selectedVolumes(view, vm, b, []string{"adopted", "data", "data"})
+	if err != nil || !slices.Equal(parts, []*berthv1.VMSnapshotVolume{vm.Parts[1], vm.Parts[3]}) || !slices.Equal(b.GetOmittedDisks(), []string{"root", "namesake", "attached"}) {
+		t.Errorf("overwrites %v and keeps %q: %v", parts, b.GetOmittedDisks(), err)
+	}
+	for disk, want := range map[string]problem.Kind{"": problem.NotFound, "other": problem.NotFound, "namesake": problem.Conflict, "attached": problem.Conflict} {
+		if _, err := selectedVolumes(view, vm, b, []string{"root", disk}); !problem.Is(err, want) {
+			t.Errorf("disk %q: %v, want %s", disk, err, want)
+		}
+	}
+}
+
+func TestNewestMatch(t *testing.T) {
+	all := []*berthv1.Backup{{Id: "1"}, {Id: "2"}, {Id: "3", OtherVm: true}, {Id: "4", Foreign: true}}
+	for id, want := range map[string]string{"": "2", "1": "1", "3": "3", "5": ""} {
+		if got := newestMatch(all, id).GetId(); got != want {
+			t.Errorf("newestMatch(%q) = %q, want %q", id, got, want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -37,9 +38,10 @@ func undisturbed(before, after []*berthv1.Volume) bool {
 	return slices.EqualFunc(before, after, func(a, b *berthv1.Volume) bool { return a.GetModifyRevision() == b.GetModifyRevision() })
 }
 
+// reverting reports whether a revert or a restore may have replaced only part of a volume.
 func reverting(v *berthv1.Volume) bool {
 	op := v.GetState().GetOperation()
-	return op != nil && op.GetAction() == berthv1.VolumeOperation_revert
+	return op.GetAction() == berthv1.VolumeOperation_revert || v.GetState().GetRestore().Incomplete()
 }
 
 func (u *unit) checkMirror() error {
@@ -56,7 +58,7 @@ func (u *unit) take(ctx context.Context, round *berthv1.ReplicationRound, vm *be
 	}
 	before, _ := u.split(idsOf(round.GetParts()))
 	if at := slices.IndexFunc(before, reverting); at >= 0 {
-		return controllers.Waiting(volumerules.Busy(before[at]).Reason)
+		return controllers.Waiting(cmp.Or(volumerules.Busy(before[at]), volumerules.Incomplete(before[at])).Reason)
 	}
 	switch writers := writersOf(before); {
 	case len(writers) == 0 || u.spec.GetVm() == "":

@@ -46,6 +46,8 @@ func CloneSource(s State, namespace string, spec *berthv1.VolumeSpec) (*berthv1.
 	case snapshot == "" && source.GetState().GetStandby():
 		return nil, "", problem.New(problem.Conflict, "clone", "volume %s is a standby copy, which may be incomplete", name).
 			WithRemedy("clone a snapshot, or run %s %s", problem.Command("berth replication rehearse"), source.GetState().GetReplication())
+	case snapshot == "" && source.GetState().GetRestore().Incomplete():
+		return nil, "", Incomplete(source)
 	case snapshot != "":
 		if err := CheckSnapshot(source, snapshot); err != nil {
 			return nil, "", err
@@ -119,6 +121,8 @@ func Busy(v *berthv1.Volume) *problem.Error {
 		activity = "is " + v.GetStatus().String()
 	case x.GetMove() != nil || slices.ContainsFunc(x.GetLeftovers(), func(c *berthv1.VolumeCopy) bool { return c.GetMethod() == berthv1.VolumeCopy_mirror }):
 		activity = "is being moved"
+	case x.GetOperation().GetVm().GetRestore() != nil:
+		activity = "is being restored from a backup"
 	case x.GetOperation() != nil:
 		activity = "is busy with the operation " + x.GetOperation().GetAction().String()
 	default:

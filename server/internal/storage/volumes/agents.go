@@ -109,7 +109,7 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 			field := ""
 			if v.GetStatusReason() != "" {
 				reason += ": " + v.GetStatusReason()
-			} else if volumerules.Busy(v) != nil {
+			} else if volumerules.Busy(v) != nil || x.GetRestore().Incomplete() {
 				field = "busy" // the agent reports a wait instead of a failure
 			}
 			return problem.New(problem.Unavailable, field, "volume %s %s", volumerules.Name(v), reason)
@@ -140,6 +140,10 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 	switch op := x.GetOperation(); {
 	case !a.Wanted() || a.Terminal() || volumerules.Deleted(v):
 		return "is not opened for an allocation that has been stopped"
+	case op.GetVm().GetRestore() != nil, v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetRestore() != "":
+		return "is being restored from a backup"
+	case x.GetRestore().Incomplete():
+		return "is incomplete until a backup is restored over it"
 	case v.GetStatus() != berthv1.Volume_ready:
 		return "is being created"
 	case x.GetStandby():

@@ -44,15 +44,9 @@ type deferral struct {
 }
 
 // InTurn calls backUp, which backs up a source to a namespace's repository, and reports whether retention was
-// deferred. access may be nil. It runs on the leader.
+// deferred. It runs on the leader.
 func (m *Manager) InTurn(ctx context.Context, access *berthv1.BackupAccess, namespace, source string, backUp func() (deferred bool, err error)) error {
-	if access == nil {
-		_, err := backUp()
-		return err
-	}
-	stored, _ := m.backupTurns.LoadOrStore(strings.TrimSuffix(access.GetTarget().GetLocation(), "/")+"/"+namespace,
-		&turns{running: semaphore.NewWeighted(allTurns), deferrals: map[string]deferral{}})
-	t, _ := stored.(*turns)
+	t := m.turnsOf(access, namespace)
 	chosen, weight := t.choose(source), int64(1)
 	if chosen {
 		weight = allTurns
@@ -73,6 +67,13 @@ func (m *Manager) InTurn(ctx context.Context, access *berthv1.BackupAccess, name
 		t.note(source, deferred)
 	}
 	return err
+}
+
+func (m *Manager) turnsOf(access *berthv1.BackupAccess, namespace string) *turns {
+	stored, _ := m.backupTurns.LoadOrStore(strings.TrimSuffix(access.GetTarget().GetLocation(), "/")+"/"+namespace,
+		&turns{running: semaphore.NewWeighted(allTurns), deferrals: map[string]deferral{}})
+	t, _ := stored.(*turns)
+	return t
 }
 
 // choose reports whether a source's backup is to run alone.

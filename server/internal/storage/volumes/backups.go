@@ -39,6 +39,9 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	if err := volumerules.Busy(v); err != nil && (v.GetState().GetOperation() == nil || v.GetState().GetOperation().GetAction() == berthv1.VolumeOperation_revert) {
 		return nil, err
 	}
+	if err := volumerules.Incomplete(v); err != nil { // retention would replace the good backups
+		return nil, err
+	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup, Sparse: true}, timestamppb.Now()
 	target = cmp.Or(target, targetOf(v.GetSpec()))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)

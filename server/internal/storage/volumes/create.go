@@ -192,7 +192,12 @@ func chooseNode(view *state.View, namespace, name string, mib uint64, wanted *be
 // node can reach, in which case it returns true.
 func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bool) (dataKept bool, err error) {
 	_ = m.note(v, stepDestroy, nil)
-	inBin := volumerules.Deleted(v)
+	inBin, restoring := volumerules.Deleted(v), v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetRestore() != ""
+	if checkUnused(m.cfg.Store.View(), v, force) == nil {
+		if err := m.abandonForDeletion(ctx, v, "volume "+v.GetName()+" was deleted"); err != nil {
+			return false, err
+		}
+	}
 	v, err = m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
 		if !volumerules.Deleted(next) {
 			if inBin {
@@ -206,6 +211,9 @@ func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bo
 		next.StatusReason = ""
 		return nil
 	})
+	if err == nil && restoring {
+		m.interrupt(v)
+	}
 	if err != nil || !purge {
 		return false, err
 	}

@@ -38,8 +38,7 @@ func (m *Manager) Operate(ctx context.Context, v *berthv1.Volume, action berthv1
 	if err := checkSnapshotName("item", name); err != nil {
 		return nil, "", err
 	}
-	idle := func(v *berthv1.Volume) bool { return v.GetState().GetOperation() == nil }
-	if _, err := m.await(ctx, v, stepCount, idle); err != nil {
+	if _, err := m.await(ctx, v, stepCount, hasNoBriefOperation); err != nil {
 		return nil, "", problem.From(cmp.Or(volumerules.Busy(v), problem.From(err)))
 	}
 	op := &berthv1.VolumeOperation{Action: action, Name: name}
@@ -49,6 +48,13 @@ func (m *Manager) Operate(ctx context.Context, v *berthv1.Volume, action berthv1
 	}
 	v, err := m.await(ctx, v, stepOperation, func(v *berthv1.Volume) bool { return v.GetState().GetOperation().GetName() != name })
 	return v, name, err
+}
+
+// hasNoBriefOperation reports whether a new operation has nothing to wait for. A restore can take hours, so the
+// new one is refused instead.
+func hasNoBriefOperation(v *berthv1.Volume) bool {
+	op := v.GetState().GetOperation()
+	return op == nil || op.GetVm().GetRestore() != nil
 }
 
 func checkSnapshotName(field, name string) error {
@@ -122,6 +128,8 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 		return nil
 	case op.GetVm().GetRestore() != nil:
 		return checkNotCloned(view, v)
+	case action == berthv1.VolumeOperation_snapshot && v.GetState().GetRestore().Incomplete():
+		return volumerules.Incomplete(v)
 	case action != berthv1.VolumeOperation_snapshot && !exists:
 		return volumerules.NoSnapshot(v, op.GetName())
 	case action == berthv1.VolumeOperation_revert:
@@ -245,7 +253,7 @@ func recordSnapshot(v *berthv1.Volume, op *berthv1.VolumeOperation, result *bert
 // recordRevert resets a volume to the size of a snapshot, from which it grows back.
 func recordRevert(v *berthv1.Volume, name string) {
 	x := v.GetState()
-	x.SizeMib = volumerules.SnapshotOf(v, name).GetSizeMib()
+	x.SizeMib, x.Restore = volumerules.SnapshotOf(v, name).GetSizeMib(), nil
 	x.Outdated = x.GetOutdated() || x.GetSizeMib() < v.GetSpec().GetSizeMib()
 }
 

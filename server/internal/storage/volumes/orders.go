@@ -108,6 +108,9 @@ func (m *Manager) order(ctx context.Context, view *state.View, v *berthv1.Volume
 	if order.Access, err = m.access(view, v); err != nil {
 		return nil, refused(err)
 	}
+	if order.GetAction() == berthv1.VolumeOrder_create && v.GetSpec().GetRestore() != "" {
+		return m.sendRestoring(ctx, v, nodeID, order)
+	}
 	return m.send(ctx, nodeID, order)
 }
 

@@ -30,13 +30,13 @@ func (m *Manager) Reconcile(ctx context.Context, namespace, name string) (again 
 	if v == nil {
 		return 0, nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	defer cancel()
 	// A deletion renames the record, so the controller's queue does not serialize all of a volume's steps.
-	if _, busy := m.changing.LoadOrStore(v.GetState().GetId(), true); busy {
+	if _, busy := m.changing.LoadOrStore(v.GetState().GetId(), cancel); busy {
 		return recheck, nil
 	}
 	defer m.changing.Delete(v.GetState().GetId())
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
-	defer cancel()
 	view := m.cfg.Store.View()
 	v = volumerules.Stored(view, v)
 	if len(v.GetState().GetLeftovers()) > 0 {
@@ -122,6 +122,9 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 	if spec.GetClone() != "" {
 		if source, order.Name, err = volumerules.CloneSource(view, v.GetNamespace(), spec); err != nil {
 			return refused(err)
+		}
+		if op := source.GetState().GetOperation(); order.GetName() == "" && op.GetAction() == berthv1.VolumeOperation_revert {
+			return refused(volumerules.Busy(source))
 		}
 		order.Name = volumerules.StoredName(volumerules.SnapshotOf(source, order.GetName()))
 		if order.Source, err = m.access(view, source); err != nil {

@@ -3,10 +3,6 @@ package volumes
 import (
 	"cmp"
 	"context"
-	"strings"
-	"sync"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -28,61 +24,6 @@ func (m *Manager) AwaitCreated(ctx context.Context, v *berthv1.Volume) error {
 	if err == nil && created.GetStatus() != berthv1.Volume_ready {
 		return problem.New(problem.Conflict, "name", "volume %q is not ready", v.GetName()).WithRemedy("see %s %s", problem.Command("berth volume status"), v.GetName())
 	}
-	return err
-}
-
-// RestoreVM replaces the content of a VM's volumes and its own disks with a backup, and restarts the VM. It
-// is a revert, so the leader completes it after any crash. parts are the volumes that the backup has. report is
-// not called after RestoreVM has returned.
-func (m *Manager) RestoreVM(ctx context.Context, vm *volumerules.VM, parts []*berthv1.VMSnapshotVolume, source *berthv1.VMRestore, report func(*berthv1.CopyProgress)) error {
-	var reporting sync.WaitGroup
-	defer reporting.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	updates := make(chan *berthv1.CopyProgress, 16)
-	m.restores.LoadOrStore(vm.Alloc.GetId(), updates)
-	defer m.restores.CompareAndDelete(vm.Alloc.GetId(), updates)
-	reporting.Go(func() {
-		for ctx.Err() == nil {
-			select {
-			case p := <-updates:
-				report(p)
-			case <-ctx.Done():
-			}
-		}
-	})
-	s := &berthv1.VMSnapshot{Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), Volumes: parts}
-	_, err := m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
-		op := &berthv1.VMOperation{Restore: source}
-		if i == 0 {
-			err = addSettings(op, vm.Reverted)
-		}
-		return &berthv1.VolumeOperation{Action: berthv1.VolumeOperation_revert, Vm: op}, cmp.Or(err, checkSoleUser(view, v, vm))
-	})
-	return err
-}
-
-// noteProgress passes an agent's chunk to the call that waits for the restore. A slow caller misses it.
-func (m *Manager) noteProgress(op *berthv1.VMOperation, f *berthv1.StreamFrame) {
-	waiting, _ := m.restores.Load(op.GetAllocId())
-	p := &berthv1.CopyProgress{}
-	if updates, ok := waiting.(chan *berthv1.CopyProgress); ok && proto.Unmarshal(f.GetChunk().GetData(), p) == nil {
-		select {
-		case updates <- p:
-		default:
-		}
-	}
-}
-
-// addRestoreAccess adds the backup target to the order of a restore.
-func (m *Manager) addRestoreAccess(view *state.View, order *berthv1.VolumeOrder) error {
-	source := order.GetVm().GetRestore()
-	if source.GetTarget() == "" {
-		return nil
-	}
-	namespace, _, _ := strings.Cut(source.GetMachine(), "/")
-	access, err := m.BackupAccess(view, namespace, source.GetTarget())
-	withAccess(order, access)
 	return err
 }
 

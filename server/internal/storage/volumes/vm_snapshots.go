@@ -149,17 +149,22 @@ func checkSoleUser(view *state.View, v *berthv1.Volume, vm *volumerules.VM) erro
 	return nil
 }
 
-// awaitIdle waits until a volume has no operation. The caller's own check reports one that remains.
+// awaitIdle waits until a volume has no brief operation. The caller's own check reports one that remains.
 func (m *Manager) awaitIdle(ctx context.Context, v *berthv1.Volume) {
-	_, _ = m.await(ctx, v, stepCount, func(v *berthv1.Volume) bool { return v.GetState().GetOperation() == nil })
+	_, _ = m.await(ctx, v, stepCount, hasNoBriefOperation)
 }
 
 // operateVM starts an operation on the volumes of s, and returns the first of them when it has ended.
 func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.VMSnapshot,
 	opFor func(*state.View, int, *berthv1.Volume) (*berthv1.VolumeOperation, error),
 ) (first *berthv1.Volume, err error) {
-	for _, v := range vm.Volumes {
+	unopened := false // an incomplete volume keeps the VM from opening the others
+	for i, v := range vm.Volumes {
 		m.awaitIdle(ctx, v)
+		if err := volumerules.Incomplete(v); err != nil && !slices.Contains(s.GetVolumes(), vm.Parts[i]) {
+			return nil, err.WithRemedy("use a backup or a snapshot that includes it, or remove the disk")
+		}
+		unopened = unopened || v.GetState().GetRestore().Incomplete()
 	}
 	id := rand.Text()
 	err = m.updateAll(ctx, vm.Alloc.GetNamespace(), s.GetVolumes(), func(view *state.View, all []*berthv1.Volume) error {
@@ -175,11 +180,13 @@ func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.
 			if err := checkOperation(view, v, op); err != nil {
 				return err
 			}
-			unused := vm.Returns(v) && len(v.GetState().GetWriters()) == 0
+			unused := (vm.Returns(v) || unopened) && len(v.GetState().GetWriters()) == 0
 			if w := volumerules.WriterOf(v, vm.Alloc.GetId()); !unused && (w == nil || w.GetFenceTime() != nil) {
 				return problem.New(problem.Conflict, "alloc_id", "the VM does not have volume %s open", v.GetName()).WithRemedy("wait until the VM has started")
 			}
-			v.State.Operation = op
+			if v.State.Operation = op; op.GetVm().GetRestore() != nil {
+				v.StatusReason = "" // from now on, it is what the restore waits for
+			}
 		}
 		first = all[0]
 		return m.note(first, stepOperation, nil)
@@ -251,6 +258,10 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 	if wait := m.backoff(v, stepOperation); wait > 0 {
 		return wait, nil
 	}
+	if _, deleting := m.deletingBackups.Load(repositoryOfRestore(v)); deleting {
+		return recheck, nil
+	}
+	begun := reverts && !op.GetVm().GetRestore().GetVerifying() // an earlier order may have changed a volume
 	if volumerules.Silent(view.Node(op.GetNodeId())) {
 		return m.reassignVM(ctx, view, v)
 	}
@@ -258,8 +269,10 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 	if order.Vm.Snapshot.Definition = nil; reverts {
 		order.Action, order.Name = berthv1.VolumeOrder_revert_vm, cmp.Or(volumerules.VMSnapshotName(volumerules.SnapshotOf(v, op.GetName())), op.GetName())
 	}
-	if err := m.addRestoreAccess(view, order); err != nil { // an earlier order may have begun the restore
+	if err := m.addRestoreAccess(view, order); err != nil && begun {
 		return m.failed(ctx, v, stepOperation, err)
+	} else if err != nil {
+		return 0, m.finishVM(ctx, v, nil, refused(err))
 	}
 	for _, part := range parts {
 		member := volumerules.VolumeOfPart(view, v.GetNamespace(), part)
@@ -267,17 +280,19 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 			return 0, errNotFound(v.GetNamespace(), part.GetVolume()) // a busy volume cannot be deleted
 		}
 		access, err := m.access(view, member)
-		if err != nil && reverts { // an earlier order may have begun the revert
+		if err != nil && begun {
 			return m.failed(ctx, v, stepOperation, err)
 		} else if err != nil {
 			return 0, m.finishVM(ctx, v, nil, refused(err))
 		}
 		order.Volumes = append(order.Volumes, access)
 	}
-	result, err := m.sendAndFollow(ctx, op.GetNodeId(), order, func(f *berthv1.StreamFrame) { m.noteProgress(op.GetVm(), f) })
+	result, err := m.sendRestoring(ctx, v, op.GetNodeId(), order)
 	switch {
 	case err != nil && !hadNoEffect(err):
 		return 0, err
+	case result.GetUnfinished() != "" && op.GetVm().GetRestore() != nil:
+		return m.failed(ctx, v, stepOperation, errors.New("retrying after an error: "+result.GetUnfinished()))
 	case result.GetUnfinished() != "":
 		return m.failed(ctx, v, stepOperation, errors.New("the revert of its VM is retried: "+result.GetUnfinished()))
 	case err == nil && len(op.GetVm().GetSpec()) > 0: // before the operation ends, so that the next leader repeats it
@@ -298,6 +313,9 @@ func (m *Manager) reassignVM(ctx context.Context, view *state.View, v *berthv1.V
 		return volumerules.VolumeOfPart(view, v.GetNamespace(), p).GetNodeId() != ""
 	})
 	switch {
+	case op.GetVm().GetRestore().GetVerifying():
+		return 0, m.finishVM(ctx, v, nil, refused(problem.New(problem.Conflict, "node", "the VM's node stopped responding while it verified the backup").
+			WithRemedy("try again when the node is ready")))
 	case op.GetAction() != berthv1.VolumeOperation_revert || node == nil && local:
 		return 0, m.finishVM(ctx, v, nil, refused(problem.New(problem.Conflict, "node", "the VM's node stopped responding during the %s", op.GetAction()).
 			WithRemedy("try again when the node is ready")))
@@ -323,18 +341,23 @@ func (m *Manager) finishVM(ctx context.Context, v *berthv1.Volume, result *berth
 	s := proto.CloneOf(op.GetSnapshot())
 	s.Time, s.OwnDisks = timestamppb.Now(), result.GetOwnDisks()
 	_ = m.note(v, stepOperation, failure)
-	return m.updateAll(ctx, v.GetNamespace(), s.GetVolumes(), func(_ *state.View, all []*berthv1.Volume) error {
+	return m.updateAll(ctx, v.GetNamespace(), s.GetVolumes(), func(view *state.View, all []*berthv1.Volume) error {
+		recorded := view.FeatureLevel() >= volumerules.RestoreLevel
 		for i, next := range all {
 			own := next.GetState().GetOperation()
 			if own.GetVm().GetId() != op.GetId() {
 				continue
 			}
 			switch next.State.Operation, next.StatusReason = nil, ""; {
+			case failure != nil && recorded && op.GetAllocId() == "":
+				recordUnsuccessful(next, op, true, "its node was removed, and the next one could not continue: "+reasonOf(failure))
+			case failure != nil && recorded && op.GetRestore() != nil:
+				recordUnsuccessful(next, op, false, reasonOf(failure))
 			case failure != nil && op.GetAllocId() == "":
 				next.StatusReason = "its node was removed during a revert or restore, so the content may be incomplete; repeat that, or restore another backup: " + reasonOf(failure)
 			case failure != nil:
 			case op.GetRestore() != nil:
-				next.State.Blank, next.State.BlankInDoubt = false, false
+				next.State.Blank, next.State.BlankInDoubt, next.State.Restore = false, false, nil
 			case own.GetAction() == berthv1.VolumeOperation_revert:
 				recordRevert(next, own.GetName())
 			default:

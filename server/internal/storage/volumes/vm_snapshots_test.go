@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -74,10 +73,6 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 					return nil, problem.New(problem.Unavailable, "", "no session")
 				}
 				frames := []*berthv1.StreamFrame{{Body: &berthv1.StreamFrame_Volume{Volume: answer}}}
-				if o.GetVolume().GetVm().GetRestore() != nil {
-					data, _ := proto.Marshal(&berthv1.CopyProgress{Step: "writing"})
-					frames = append(frames, &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Chunk{Chunk: &berthv1.FileChunk{Data: data}}})
-				}
 				return &answered{frames: frames}, nil
 			}
 			m := New(cfg)
@@ -161,20 +156,6 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 		step(&berthv1.VolumeResult{}, false)
 		if left := append(stored(0).GetState().GetSnapshots(), stored(1).GetState().GetSnapshots()...); len(left) != 1 || left[0].GetId() != own.GetId() {
 			t.Errorf("the deletion of the VM's snapshot has left %v", left)
-		}
-
-		// The caller of a restore gets the agent's progress.
-		m, restored, reported := leader(), make(chan error), ""
-		result = &berthv1.VolumeResult{Unfinished: "the pool is full"}
-		go func() {
-			restored <- m.RestoreVM(t.Context(), vm, vm.Parts[:1], &berthv1.VMRestore{}, func(p *berthv1.CopyProgress) { reported = p.GetStep() })
-		}()
-		synctest.Wait()
-		_, _ = m.Reconcile(t.Context(), "default", "root")
-		synctest.Wait()
-		step(&berthv1.VolumeResult{}, false)
-		if err := <-restored; err != nil || reported != "writing" {
-			t.Errorf("the restore has reported %q: %v", reported, err)
 		}
 	})
 }

@@ -47,18 +47,19 @@ type Manager struct {
 	Redefine func(ctx context.Context, namespace string, op *berthv1.VMOperation) error
 
 	// The keys of these maps are the IDs of volumes. Their contents are lost with the server.
-	changing  sync.Map // set while Reconcile runs
+	changing  sync.Map // a context.CancelFunc while Reconcile runs
 	backingUp sync.Map // set while a backup runs
 	copying   sync.Map // set while space is reserved for a temporary copy
+	restores  sync.Map // the last *berthv1.CopyProgress of a restore's order
 	failures  sync.Map // failureKey to *failure
 	renewed   sync.Map // the time of a fence's last renewal, by ID and allocation
 	usage     usageCache
 
-	temporary    sync.Map // names of the temporary snapshots that calls are using
-	restores     sync.Map // a channel for the progress of a VM's restore, by allocation
-	repositories sync.Map // *timedLock of targets and repositories
-	formatting   sync.Map // set while a pool is being formatted, by name
-	backupTurns  sync.Map // *turns of repositories
+	temporary       sync.Map // names of the temporary snapshots that calls are using
+	repositories    sync.Map // *timedLock of targets and repositories
+	formatting      sync.Map // set while a pool is being formatted, by name
+	backupTurns     sync.Map // *turns of repositories
+	deletingBackups sync.Map // set while backups are being deleted, by repositoryKey
 }
 
 // New returns a Manager.

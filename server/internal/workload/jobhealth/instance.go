@@ -8,6 +8,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 const (
@@ -23,6 +24,7 @@ type level uint8
 const (
 	fine level = iota
 	starting
+	restoring
 	faulty
 	exhausted // failed, and not retried
 	looping
@@ -36,6 +38,8 @@ type finding struct {
 	task, reason string
 	// evidence is the allocation whose output explains the reason, if that is not alloc.
 	evidence string
+	// restore is set if the finding is about a restore, which concerns a stopped VM too.
+	restore bool
 }
 
 // report records a problem that makes the instance unready.
@@ -62,6 +66,7 @@ func (t *tally) examine(a *berthv1.Alloc) finding {
 		t.examineFailure(&f)
 	case a.GetStatus() == berthv1.Alloc_unknown:
 		f.report(faulty, "", fmt.Sprintf("node %s is unreachable", a.GetNodeName()))
+	case t.examineRestore(&f):
 	default:
 		t.examinePredecessor(&f)
 		for _, task := range a.GetTasks() {
@@ -74,6 +79,27 @@ func (t *tally) examine(a *berthv1.Alloc) finding {
 		}
 	}
 	return f
+}
+
+// examineRestore examines the volumes of a VM, and reports whether a restore is why its tasks do not run.
+func (t *tally) examineRestore(f *finding) bool {
+	if !t.readsVolumes {
+		return false
+	}
+	r := volumerules.RestoreOfAlloc(t.View, f.alloc, t.Now)
+	switch f.restore = r.Unfinished() || r.Incomplete(); {
+	case !f.restore:
+		return false
+	case r.Incomplete():
+		f.report(faulty, "", r.GetSummary())
+	case r.GetPhase() == berthv1.RestoreStatus_writing:
+		f.report(restoring, "", r.GetSummary())
+	default:
+		f.warn(restoring, "", r.GetSummary())
+		f.ready = !f.alloc.Dormant()
+		return f.alloc.Dormant()
+	}
+	return true
 }
 
 // mayFinish reports whether a group of a service has a task that is restarted only if it fails.

@@ -5,6 +5,7 @@ package jobhealth
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -48,6 +49,13 @@ func Derive(in Input) (health *berthv1.JobHealth, expires time.Time) {
 		health.Reason = strings.ToValidUTF8(health.GetReason()[:maxReason], "") + "..."
 	}
 	return health, t.expires
+}
+
+// ReadsVolumes reports whether the health of a job, which may be nil, depends on the records of volumes.
+func ReadsVolumes(job *berthv1.Job) bool {
+	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
+		return len(g.GetVolumes()) > 0 && slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).CanStop)
+	})
 }
 
 // ofParent returns the health of a periodic or parameterized job, which follows its last result.
@@ -104,6 +112,8 @@ func (t *tally) decideWithoutFaults(h *berthv1.JobHealth) {
 		h.State, h.Reason, h.ReasonMention = berthv1.JobDegraded, unplaced, mention
 	case unplaced != "":
 		h.State, h.Reason, h.ReasonMention = berthv1.JobWaiting, unplaced, mention
+	case t.worst.level == restoring:
+		t.blame(h, berthv1.JobRestoring)
 	case t.worst.level == starting:
 		t.blame(h, berthv1.JobStarting)
 	case t.missing > 0 && t.ready == 0 && t.Job.GetStatusReason() != "" && evaluated:

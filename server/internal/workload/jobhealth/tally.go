@@ -19,6 +19,7 @@ type tally struct {
 	completed               uint32 // instances that exited successfully and are not replaced
 	missing                 uint32 // instances that should have an allocation now, and have none
 	outdated                bool   // an instance runs an older version
+	readsVolumes            bool
 	worst                   finding
 	expires                 time.Time
 }
@@ -44,7 +45,7 @@ func (t *tally) toCompletion() bool {
 }
 
 func tallyOf(in Input) *tally {
-	t := &tally{Input: in}
+	t := &tally{Input: in, readsVolumes: ReadsVolumes(in.Job)}
 	groups := make(map[string]groupTally, len(in.Groups))
 	for _, g := range in.Groups {
 		groups[g.GetGroup()] = groupTally{g, map[instance]finding{}}
@@ -132,6 +133,9 @@ func (t *tally) count(g groupTally) {
 				stopped++
 			} else {
 				starting++ // it waits for resources, like an instance that is not placed
+			}
+			if f.restore {
+				t.consider(f)
 			}
 			continue
 		}

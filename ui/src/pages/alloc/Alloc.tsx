@@ -98,6 +98,7 @@ function Details({ alloc, tab }: { alloc: Api<"Alloc">; tab?: string }) {
           Replaces: link(alloc.previous_alloc),
           "Replaced by": link(alloc.next_alloc),
           Reason: alloc.status_reason || alloc.desired_reason,
+          Restore: alloc.restore?.summary,
           Task: names.length > 1 && (
             <select aria-label="Task" value={task} onChange={(e) => setTask(e.target.value)}>
               {names.map((name) => (

@@ -4,6 +4,7 @@ import type { Api } from "../../api/types";
 import { Badge, Page } from "../../components/layout";
 import { Filter, listOptions, NoRows, Pager, Search, useList, useNamespace } from "../../components/lists";
 import { Load } from "../../components/Load";
+import { unfinished } from "../../components/RestoreStatus";
 import { byId, Table } from "../../components/Table";
 import { allocName, instant, num, shortId, time } from "../../format";
 import { allocUrl, nodeUrl } from "../../routes";
@@ -35,7 +36,16 @@ export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {
     alloc.status === "running" && alloc.tasks.some((t) => t.phase === "waiting" && t.crashes?.last) && "restarting";
   return (
     <span className="row tight">
-      <Badge status={stopped || powerState(alloc) || condition || restarting || alloc.status} />
+      <Badge
+        status={
+          stopped ||
+          (unfinished(alloc.restore) && "restoring") ||
+          powerState(alloc) ||
+          condition ||
+          restarting ||
+          alloc.status
+        }
+      />
       {alloc.standby && isActive(alloc) && <Badge status="standby" />}
       {alloc.canary && <Badge status="canary" />}
       {alloc.health === "unhealthy" && <Badge status="unhealthy" />}

@@ -12,7 +12,17 @@ import { allocUrl } from "../../routes";
 type Health = Api<"JobHealth">;
 
 /** states are the values of JobHealth.state, the worst first. */
-export const states = ["crash-looping", "failed", "degraded", "waiting", "starting", "healthy", "complete", "stopped"];
+export const states = [
+  "crash-looping",
+  "failed",
+  "degraded",
+  "waiting",
+  "restoring",
+  "starting",
+  "healthy",
+  "complete",
+  "stopped",
+];
 
 /** stateOf returns a job's health, or its status if the leader is too old to report one. */
 export const stateOf = (job: { health?: Health; status: string; stopped: boolean; failed: boolean }) =>

@@ -8,11 +8,12 @@ import { Empty, Load, Warnings } from "../../components/Load";
 import { useProgress } from "../../components/progress";
 import { byId, byName, Table } from "../../components/Table";
 import { bytes, sum, time } from "../../format";
+import { DeleteBackup } from "../volume/Backups";
 import { RestoreAsVm } from "./copies";
 import { EditAction, FreezeField, NameField, useNames } from "./fields";
 import { allocOf, unplaced, type VmProps } from "./model";
 
-/** An empty target is that of the VM's settings, or else the target "default" or the host's own location. */
+/** An empty target is that of the VM's settings, or else "default", together with the host's destination. */
 type ListProps = VmProps & { target: string };
 type BackupProps = ListProps & { backup: Api<"Backup"> };
 
@@ -167,12 +168,7 @@ function List({ vm }: VmProps) {
           />
         </div>
       )}
-      <Warnings
-        warnings={omitted.map(
-          (disk) =>
-            `The new backup omits disk ${disk}. An encrypted volume needs a backup target, and any volume needs an agent of feature level 4.`,
-        )}
-      />
+      <Warnings warnings={omitted.map((disk) => `The new backup omits disk ${disk}, which its driver cannot read.`)} />
       <Load query={list}>
         {({ backups }) => (
           <Table
@@ -194,6 +190,7 @@ function List({ vm }: VmProps) {
                     b.parent ? "incremental" : "full",
                     b.consistent && "frozen",
                     b.other_vm && "of an earlier VM with this name",
+                    !b.target && "at the host's destination",
                   ]
                     .filter(Boolean)
                     .join(", ")
@@ -209,6 +206,14 @@ function List({ vm }: VmProps) {
                   />
                   {b.disks.some((d) => d.restore) && <AttachDisk {...props} backup={b} />}
                   <Verify {...props} backup={b} />
+                  <DeleteBackup
+                    backup={{ namespace: vm.namespace, target: b.target, source_id: b.vm_id, id: b.id }}
+                    of={vm.name}
+                    obstacle={
+                      (!b.target && "Berth only reads a host's destination") ||
+                      ((b.other_vm || b.foreign) && "The backup is of another VM. Delete it on the Backups page")
+                    }
+                  />
                 </div>
               ),
             }}
@@ -226,6 +231,7 @@ const describeDisks = (disks: Api<"VMDiskInfo">[]) =>
 /** RestoredDisks names the disks that a restore overwrites. Only the server can tell a volume from its namesake. */
 function RestoredDisks(props: BackupProps) {
   const { id } = props.backup;
+  const [disk, setDisk] = useState("");
   const query = { ...refOf(props), id, selected: true };
   const selection = useQuery("get", "/v1/backups", { params: { query } }, { ...polled(300_000), gcTime: 0 });
   return (
@@ -235,9 +241,15 @@ function RestoredDisks(props: BackupProps) {
         const writable = props.vm.disks.filter((d) => !d.read_only);
         const kept = writable.filter((d) => omitted_disks.includes(d.name) || !disks.map(byName).includes(d.name));
         const overwritten = writable.filter((d) => !kept.includes(d));
+        const options = { "": "The whole VM", ...optionsOf(overwritten.filter((d) => d.volume).map(byName)) };
         return (
           <>
-            <p>This overwrites {describeDisks(overwritten)}, and any UEFI variables and TPM state.</p>
+            <Choice label="Disk" name="disk" options={options} value={disk} onChange={(e) => setDisk(e.target.value)} />
+            {disk ? (
+              <p>This overwrites only {describeDisks(overwritten.filter((d) => d.name === disk))}.</p>
+            ) : (
+              <p>This overwrites {describeDisks(overwritten)}, and any UEFI variables and TPM state.</p>
+            )}
             {kept.length > 0 && <p>Not in the backup or used by another workload, and kept: {describeDisks(kept)}.</p>}
           </>
         );
@@ -248,28 +260,39 @@ function RestoredDisks(props: BackupProps) {
 
 function Restore({ vm, target, backup }: BackupProps) {
   const { stream, meter } = useProgress();
+  const run = (form: Form) =>
+    stream("/v1/allocs/{alloc_id}/restore", {
+      ...allocOf(vm),
+      place: placeOf(target),
+      id: backup.id,
+      disks: form.all("disk").filter(Boolean),
+    });
+  const busy = vm.state === "restoring" && "The VM is being restored";
   return (
-    <Action
-      label="Restore"
-      tone="danger"
-      title={`Restore ${vm.name} from backup ${backup.id}?`}
-      need={["storage", vm.namespace]}
-      obstacle={backup.broken || unplaced(vm) || (vm.protected && "The VM is protected")}
-      run={() => stream("/v1/allocs/{alloc_id}/restore", { ...allocOf(vm), place: placeOf(target), id: backup.id })}
-    >
-      <RestoredDisks vm={vm} target={target} backup={backup} />
-      <p>Data written to the restored disks since {time(backup.time)} is lost. A running VM restarts.</p>
-      {backup.other_vm && <Warnings warnings={["The backup is of an earlier VM with the same name."]} />}
-      {meter}
-    </Action>
+    <>
+      <Action
+        label="Restore"
+        tone="danger"
+        title={`Restore ${vm.name} from backup ${backup.id}?`}
+        need={["storage", vm.namespace]}
+        obstacle={backup.broken || unplaced(vm) || (vm.protected && "The VM is protected") || busy}
+        continues="The VM's page shows its progress, and can cancel the restore of volumes."
+        run={run}
+      >
+        <RestoredDisks vm={vm} target={target} backup={backup} />
+        <p>Data written to the restored disks since {time(backup.time)} is lost. A running VM restarts.</p>
+        {backup.other_vm && <Warnings warnings={["The backup is of an earlier VM with the same name."]} />}
+        {meter}
+      </Action>
+      {!busy && meter}
+    </>
   );
 }
 
-function AttachDisk({ vm, target, backup }: BackupProps) {
-  const backup_target = target || (vm.backup?.target ?? "default");
+function AttachDisk({ vm, backup }: BackupProps) {
   const disks = Object.fromEntries(backup.disks.filter((d) => d.restore).map((d) => [d.restore, d.name]));
   const change = (form: Form) => ({
-    add_disks: [{ name: form("name"), restore: form("disk"), backup_target, read_only: true }],
+    add_disks: [{ name: form("name"), restore: form("disk"), backup_target: backup.target, read_only: true }],
   });
   return (
     <EditAction

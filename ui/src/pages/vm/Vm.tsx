@@ -5,6 +5,7 @@ import { Action } from "../../components/Action";
 import { JobHistory } from "../../components/History";
 import { Facts, Meter, Page, Tabs, toneOf } from "../../components/layout";
 import { Empty, Load, Warnings } from "../../components/Load";
+import { RestoreStatus } from "../../components/RestoreStatus";
 import { bytes, shortId, time } from "../../format";
 import { ObjectHistory } from "../../history/ObjectHistory";
 import { allocUrl, jobUrl, vmUrl } from "../../routes";
@@ -41,7 +42,10 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
       status={<VmState vm={vm} />}
       actions={vm.state !== "deleting" && <Actions vm={vm} alloc={query.data} />}
     >
-      {vm.reason && <p className={`notice ${toneOf(vm.state) === "bad" ? "bad" : "warn"}`}>{vm.reason}</p>}
+      <VmRestore vm={vm} />
+      {vm.reason && vm.reason !== vm.restore?.summary && (
+        <p className={`notice ${toneOf(vm.state) === "bad" ? "bad" : "warn"}`}>{vm.reason}</p>
+      )}
       <Warnings warnings={creationWarnings()} />
       {vm.state === "migrating" && migration && <Migration migration={migration} />}
       {copied && (
@@ -81,6 +85,24 @@ function Details({ vm, tab }: VmProps & { tab?: string }) {
       )}
     </Page>
   );
+}
+
+/** VmRestore shows the restore of a VM. That of a new VM is cancelled by deleting the VM. */
+function VmRestore({ vm }: VmProps) {
+  const [, navigate] = useLocation();
+  const isNew = vm.kind === "vm" && !vm.alloc_id && vm.restore?.phase === "creating";
+  const cancel = isNew && (
+    <Action
+      label="Cancel restore"
+      title={`Cancel the restore, and delete the new VM ${vm.name}?`}
+      need={["submit", vm.namespace]}
+      obstacle={undeletable(vm)}
+      run={() => deleteVm(vm).then(() => navigate("/vms"))}
+    >
+      <p>The backup is not affected.</p>
+    </Action>
+  );
+  return <RestoreStatus namespace={vm.namespace} restore={vm.restore} cancel={cancel} />;
 }
 
 function AllocTab({ vm, alloc, tab }: VmProps & { alloc: Api<"Alloc">; tab: string }) {

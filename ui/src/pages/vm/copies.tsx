@@ -94,6 +94,7 @@ export const RestoreAsVm = ({ backup, name, ...props }: RestoreProps) => (
   <Create
     {...props}
     title={`Create a VM from backup ${backup.id}`}
+    continues="The new VM's page opens, shows the progress, and can cancel the restore."
     path="/v1/vms/{name}/restore"
     request={(form) => ({ name: form("name"), backup, pool: form("pool") })}
   >

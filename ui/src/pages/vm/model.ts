@@ -21,12 +21,13 @@ export const describeSource = ({ vm, snapshot }: SourceProps) =>
   snapshot ? `snapshot ${snapshot} of ${vm.name}` : vm.name;
 
 export const states =
-  "running stopped importing creating waiting starting paused suspended migrating stopping failed deleting unknown".split(
+  "running stopped importing restoring creating waiting starting paused suspended migrating stopping failed deleting unknown".split(
     " ",
   );
 
-/** pollInterval is needed because neither a backup nor the progress of an import causes an event. */
-export const pollInterval = (vms: VmInfo[]) => (vms.some((vm) => vm.import_progress) ? 2000 : 30_000);
+/** pollInterval is needed because neither a backup nor the progress of an import or a restore causes an event. */
+export const pollInterval = (vms: VmInfo[]) =>
+  vms.some((vm) => vm.import_progress || vm.state === "restoring") ? 2000 : 30_000;
 
 export const describeSize = (size: { cpus: number; memory_mib: string; gpus: number }) =>
   [plural(size.cpus, "vCPU"), mib(size.memory_mib), size.gpus > 0 && plural(size.gpus, "GPU")]

@@ -8,7 +8,9 @@ import type { VmProps } from "./model";
 export const VmState = ({ vm }: VmProps) => (
   <span className="row tight">
     <Badge status={vm.state} />
-    {vm.updating && !["importing", "creating", "deleting"].includes(vm.state) && <Badge status="updating" />}
+    {vm.updating && !["importing", "restoring", "creating", "deleting"].includes(vm.state) && (
+      <Badge status="updating" />
+    )}
   </span>
 );
 

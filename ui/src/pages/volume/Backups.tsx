@@ -39,11 +39,16 @@ export function Backups() {
                 Actions: (b) =>
                   b.foreign ? (
                     <Adopt backup={b} />
-                  ) : b.kind === "vm" ? (
-                    <RestoreVm backup={b} />
                   ) : (
-                    b.kind === "volume" && (
-                      <RestoreBackup namespace={b.namespace} target={b.target} volume={b.name} id={b.id} />
+                    b.kind !== "cluster" && (
+                      <div className="row">
+                        {b.kind === "vm" ? (
+                          <RestoreVm backup={b} />
+                        ) : (
+                          <RestoreBackup namespace={b.namespace} target={b.target} volume={b.name} id={b.id} />
+                        )}
+                        <DeleteBackup backup={b} of={b.name} />
+                      </div>
                     )
                   ),
               }}
@@ -127,6 +132,7 @@ export function RestoreBackup(backup: { namespace: string; target: string; volum
     <Action
       label="Restore"
       title={`Restore backup ${id} of ${volume}`}
+      continues="The new volume's page shows its progress, and can cancel the restore."
       need={["storage", namespace]}
       run={(form) =>
         api.POST("/v1/volumes", {
@@ -141,6 +147,29 @@ export function RestoreBackup(backup: { namespace: string; target: string; volum
     >
       <p>The new volume gets the size, encryption and settings of the original.</p>
       <Field label="Name of the new volume" name="name" required defaultValue={volume} />
+    </Action>
+  );
+}
+
+interface DeleteProps {
+  backup: Pick<Api<"StoredBackup">, "namespace" | "target" | "source_id" | "id">;
+  /** of names the volume or VM. */
+  of: string;
+  obstacle?: string | false;
+}
+
+/** DeleteBackup deletes a backup of a volume or a VM. */
+export function DeleteBackup({ backup: { namespace, target, source_id, id }, of, obstacle }: DeleteProps) {
+  return (
+    <Action
+      label="Delete"
+      tone="danger"
+      title={`Delete backup ${id} of ${of}?`}
+      need={["storage", namespace]}
+      obstacle={obstacle}
+      run={() => api.POST("/v1/stored-backups/delete", { body: { namespace, target, source_id, ids: [id] } })}
+    >
+      <p>It is deleted permanently from target {target}. The other backups stay restorable.</p>
     </Action>
   );
 }

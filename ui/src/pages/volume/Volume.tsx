@@ -5,11 +5,12 @@ import type { Need } from "../../auth/session";
 import { Action, Field } from "../../components/Action";
 import { Badge, Card, Facts, Meter, Page } from "../../components/layout";
 import { Load, Warnings } from "../../components/Load";
+import { RestoreStatus, unfinished } from "../../components/RestoreStatus";
 import { byId, byName, Table } from "../../components/Table";
 import { mib, num, time } from "../../format";
 import { HistoryCard } from "../../history/ObjectHistory";
 import { allocUrl, nodeUrl, volumeUrl } from "../../routes";
-import { notes, RestoreBackup } from "./Backups";
+import { DeleteBackup, notes, RestoreBackup } from "./Backups";
 
 type Props = { volume: Api<"Volume"> };
 
@@ -22,14 +23,14 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
     "get",
     "/v1/volumes/{name}",
     { params: { path: { name }, query: { namespace } } },
-    { refetchInterval: 15_000 },
+    { refetchInterval: ({ state }) => (unfinished(state.data?.state?.restore) ? 2000 : 15_000) },
   );
   return (
     <Load query={query}>
       {(volume) => {
         const { spec, state } = volume;
         const warnings = [
-          volume.status_reason,
+          volume.status_reason !== state?.restore?.summary && volume.status_reason,
           state?.content_warning,
           state?.size_warning,
           state?.snapshot_error,
@@ -43,6 +44,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
         );
         return (
           <Page title={name} status={<Badge status={volume.status} />} actions={spec && actions}>
+            <RestoreStatus namespace={namespace} restore={state?.restore} />
             <Warnings warnings={warnings.filter((w): w is string => Boolean(w))} />
             <div className="card stack">
               <Facts
@@ -226,7 +228,19 @@ function Backups({ volume }: Props) {
                   b.damaged,
                   ![volume.state?.id, ""].includes(b.volume_id) && `of another volume (${b.volume_id.slice(0, 8)})`,
                 ),
-              Actions: (b) => <RestoreBackup namespace={namespace} target={target} volume={b.volume} id={b.id} />,
+              Actions: (b) => (
+                <div className="row">
+                  <RestoreBackup namespace={namespace} target={target} volume={b.volume} id={b.id} />
+                  <DeleteBackup
+                    backup={{ namespace, target, source_id: b.volume_id, id: b.id }}
+                    of={b.volume}
+                    obstacle={
+                      b.volume_id !== volume.state?.id &&
+                      "The backup is of another volume. Delete it on the Backups page"
+                    }
+                  />
+                </div>
+              ),
             }}
           />
         )}
