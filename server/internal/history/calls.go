@@ -60,6 +60,7 @@ var notedCalls = map[string]notedCall{
 	"RecycleService/DeleteRetainedDisk":  {"purged", "purged a disk of %s from the recycle bin"},
 	"RecycleService/RestoreRetainedDisk": {"restored", "restored a disk of %s from the recycle bin"},
 
+	"BackupService/DeleteBackups":        {"deleted", "deleted backups"},
 	"OperatorService/CollectGarbage":     {"deleted", "ran the garbage collection"},
 	"ClusterService/DeleteJoinToken":     {"deleted", "deleted a join token"},
 	"KeyringService/SetKeyService":       {"updated", "changed the key service"},

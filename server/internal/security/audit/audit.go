@@ -89,7 +89,7 @@ var identifiers = map[protoreflect.Name]bool{
 	"action": true, "signal": true, "channel": true, "alloc_id": true, "node_id": true, "server_id": true,
 	"deployment_id": true, "evaluation_id": true, "disk_id": true, "device_id": true, "server": true, "role": true, "mode": true,
 	"repository": true, "digest": true, "user": true,
-	"member_id": true, "owner": true, "owner_group": true, "template": true,
+	"member_id": true, "owner": true, "owner_group": true, "template": true, "source_id": true,
 }
 
 // switches are the options that change what a call does.
