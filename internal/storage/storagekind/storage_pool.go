@@ -26,8 +26,11 @@ var StoragePool = &resource.Kind[*berthv1.StoragePool]{
 	Variables: resource.Credentials[*berthv1.StoragePool],
 	Refs:      func(p *berthv1.StoragePool) []resource.Ref { return resource.RefsTo("ceph", p.GetRbd().GetCeph()) },
 	Columns: []resource.Column[*berthv1.StoragePool]{
-		{Title: "type", Value: PoolType},
+		{Title: "type", Value: func(p *berthv1.StoragePool) string { return cmp.Or(PoolType(p), "local") }},
 		{Title: "storage", Value: func(p *berthv1.StoragePool) string {
+			if PoolType(p) == "" {
+				return "the data directory"
+			}
 			return cmp.Or(p.GetLocal().GetPath(), p.GetRbd().GetPool(), p.GetFilesystem().GetSource(), p.GetCsi().GetPlugin(), p.GetLvm().GetWwid(),
 				strconv.Itoa(len(p.GetLun().GetWwids()))+" LUNs")
 		}},
@@ -93,11 +96,17 @@ func checkDirectory(field, dir string) error {
 	return nil
 }
 
+// ErrPoolBlocks returns the error for a pool that has n backend blocks instead of one.
+func ErrPoolBlocks(n int) error {
+	return problem.New(problem.Invalid, "spec", "the pool has %d of the blocks local, rbd, filesystem, lun, lvm and csi", n).WithRemedy("give it exactly one")
+}
+
+// validatePool accepts a spec without a block, which the servers allow only for the pool "local".
 func validatePool(p *berthv1.StoragePool) (err error) {
-	if types := poolTypes(p); len(types) != 1 {
-		return problem.New(problem.Invalid, "spec", "the pool has %d of the blocks local, rbd, filesystem, lun, lvm and csi", len(types)).WithRemedy("give it exactly one")
-	}
-	switch {
+	switch types := poolTypes(p); {
+	case len(types) > 1 || len(types) == 0 && p.GetCredentials() != "":
+		return ErrPoolBlocks(len(types))
+	case len(types) == 0:
 	case p.GetLocal() != nil:
 		if err = checkDirectory("local.path", p.GetLocal().GetPath()); err == nil && p.GetCredentials() != "" {
 			err = problem.New(problem.Invalid, "credentials", "a local pool has no credentials")

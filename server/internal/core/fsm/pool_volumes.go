@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -84,7 +85,7 @@ func (a *applier) deductVolumes() {
 		return
 	}
 	for _, id := range slices.Sorted(maps.Keys(a.resizedNodes)) {
-		node, mib := a.Node(id), a.ProvisionedMiB(volumerules.LocalPool, id)
+		node, mib := a.Node(id), volumerules.ReservedMiB(a, id)
 		if node == nil || node.GetVolumeMib() == mib {
 			continue
 		}
@@ -97,13 +98,25 @@ func (a *applier) deductVolumes() {
 	a.resizedNodes = nil
 }
 
+// reserveLocalVolumes updates Node.volume_mib of all nodes if r holds the settings of the pool "local".
+func (a *applier) reserveLocalVolumes(r *berthv1.Resource) {
+	if r.GetKind() != storagekind.StoragePool.Name || r.GetName() != volumerules.LocalPool {
+		return
+	}
+	a.resizedNodes = map[string]bool{}
+	for n := range a.Nodes("") {
+		a.resizedNodes[n.GetId()] = true
+	}
+	a.deductVolumes()
+}
+
 // volumeMiB returns Node.volume_mib for a node that registers.
 func (a *applier) volumeMiB(id string) uint64 {
 	if stored := a.Node(id); stored != nil {
 		return stored.GetVolumeMib()
 	}
 	for range a.VolumesOn(id) { // the node was garbage-collected, and has returned
-		return a.ProvisionedMiB(volumerules.LocalPool, id)
+		return volumerules.ReservedMiB(a, id)
 	}
 	return 0
 }

@@ -78,6 +78,9 @@ func (a *applier) writeResource(cmd *berthv1.ResourceChanged) {
 	} else {
 		a.PutResource(next)
 	}
+	if cmd.GetStatus() == nil {
+		a.reserveLocalVolumes(next)
+	}
 }
 
 // acceptSpec marks the new generation of a resource without finalizers as ready.

@@ -70,9 +70,10 @@ func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits)
 	for _, amount := range []*uint64{&q.CpuMilli, &q.MemoryMib, &q.DiskMib, &q.Allocs} {
 		*amount = max(1, *amount*percent/100) // 0 would be unlimited
 	}
+	local := volumerules.PoolNamed(view, volumerules.LocalPool)
 	for v := range view.Volumes(namespace) {
 		if volumerules.PlaceOf(v).Pool == volumerules.LocalPool {
-			q.DiskMib -= min(q.GetDiskMib()-1, volumerules.Footprint(v))
+			q.DiskMib -= min(q.GetDiskMib()-1, local.Reserved(volumerules.Footprint(v)))
 		}
 	}
 	for kind, n := range q.GetDevicesMilli() {

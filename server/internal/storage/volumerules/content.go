@@ -25,7 +25,7 @@ func ContentWarning(s State, v *berthv1.Volume) string {
 func sharesSoundBlocks(s State, clone *berthv1.Volume) bool {
 	name, _, _ := strings.Cut(clone.GetSpec().GetClone(), "@")
 	source, pool := Find(s, clone.GetNamespace(), name), PoolNamed(s, clone.GetState().GetPool())
-	files := pool.Spec == nil || pool.Spec.GetLocal() != nil || pool.Spec.GetFilesystem() != nil
+	files := pool.Spec == nil || pool.Local() || pool.Spec.GetFilesystem() != nil
 	sameVolume := source != nil && source.GetCreateRevision() < clone.GetCreateRevision() && source.GetState().GetFormerName() == ""
 	return files && sameVolume && source.GetState().GetPool() == pool.Name && ContentWarning(s, source) == ""
 }

@@ -21,7 +21,7 @@ const LocalPool = berthv1.LocalStorage
 // Pool is a storage pool.
 type Pool struct {
 	Name string
-	// Spec is nil for LocalPool and for storage in the agents' configuration.
+	// Spec is nil for storage in the agents' configuration, and for LocalPool unless that has settings.
 	Spec *berthv1.StoragePool
 }
 
@@ -40,7 +40,7 @@ func UsablePool(s State, namespace, name string) (Pool, error) {
 		}
 	}
 	switch allowed := p.Spec.GetNamespaces(); {
-	case !exists || r.GetDeleteTime() != nil:
+	case !exists || r.GetDeleteTime() != nil && name != LocalPool:
 		return p, problem.New(problem.NotFound, "pool", "storage pool %.80q does not exist", name).WithRemedy("list the pools with berth volume pools")
 	case len(allowed) > 0 && !slices.Contains(allowed, namespace) && !s.Namespace(namespace).GetScratch():
 		return p, problem.New(problem.Denied, "pool", "namespace %q may not use storage pool %q", namespace, name).
@@ -132,7 +132,7 @@ func (p Pool) Overcommit() uint32 { return cmp.Or(p.Spec.GetOvercommitPercent(),
 func (x *Space) Free(nodeID string) uint64 {
 	capacity, taken := x.Capacity(x.s, nodeID), x.s.ProvisionedMiB(x.Name, nodeID)
 	if x.Name == LocalPool {
-		taken += x.Granted(nodeID) + RetainedOn(x.s.Node(nodeID))
+		capacity -= min(capacity, x.Granted(nodeID)+RetainedOn(x.s.Node(nodeID)))
 	} else if capacity == 0 {
 		return math.MaxUint64
 	}
@@ -171,11 +171,17 @@ func CheckResource(s State, change *berthv1.ResourceChanged) error {
 	if ref.GetKind() != storagekind.StoragePool.Name || set == nil && !change.GetDelete() {
 		return nil
 	}
+	var next *berthv1.StoragePool
+	if set != nil {
+		next = storagekind.StoragePool.Spec(&berthv1.Resource{Spec: set.GetSpec()})
+	}
+	if ref.GetName() == LocalPool {
+		return checkLocalSettings(s, next)
+	}
 	action := "deleted"
 	if set != nil {
-		next := storagekind.StoragePool.Spec(&berthv1.Resource{Spec: set.GetSpec()})
-		if ref.GetName() == LocalPool {
-			return problem.New(problem.Invalid, "name", "the pool %q is built in", LocalPool).WithRemedy("choose another name")
+		if storagekind.PoolType(next) == "" {
+			return storagekind.ErrPoolBlocks(0)
 		}
 		if _, err := scheduler.FailedConstraint(nil, next.GetConstraints()); err != nil {
 			return err

@@ -212,6 +212,9 @@ func (m *Manager) credentials(view *state.View, variable, owner string) (map[str
 
 func (m *Manager) poolAccess(view *state.View, name string) (*berthv1.PoolAccess, error) {
 	pool := volumerules.PoolNamed(view, name)
+	if name == volumerules.LocalPool { // its settings concern only the servers
+		return &berthv1.PoolAccess{Name: name}, nil
+	}
 	if pool.Spec.GetRbd().GetCeph() != "" {
 		return m.cephAccess(view, name, pool.Spec)
 	}

@@ -135,11 +135,11 @@ func entriesOf(pool volumerules.Pool, nodes []*berthv1.Node) (all []poolEntry) {
 }
 
 func typeOf(pool volumerules.Pool) string {
-	if pool.Spec != nil {
-		return storagekind.PoolType(pool.Spec)
-	}
 	if pool.Local() {
 		return "local"
+	}
+	if pool.Spec != nil {
+		return storagekind.PoolType(pool.Spec)
 	}
 	return "filesystem"
 }
