@@ -17,12 +17,12 @@ func chargeJobDisks(_ context.Context, s *feature.Submission) error {
 		return nil
 	}
 	sizes := volumerules.DiskSizes(s.View, s.Job, s.Stored())
-	if sizes == nil {
+	if len(sizes)+len(s.Job.GetVmDiskMib()) == 0 {
 		return nil
 	}
 	s.Job = proto.CloneOf(s.Job)
 	s.Job.VmDiskMib = sizes
 	next := proto.CloneOf(s.Job)
-	next.Stopped, next.Purge, next.Status = false, false, berthv1.Job_pending // a revert has the fields of a stored version
+	next.Stopped, next.Purge, next.Status, next.Version = false, false, berthv1.Job_pending, 0 // a revert has the fields of a stored version
 	return volumerules.CheckJobDisks(s.View, next, s.Stored())
 }

@@ -98,6 +98,9 @@ func (c core) SubmitJob(ctx context.Context, sent, stored *berthv1.Job, dryRun b
 	if err := c.a.admit(ctx, s); err != nil || sameSpec(s.Job, stored) {
 		return nil, nil, err
 	}
+	if err := c.a.checkKeepsDisks(ctx, s.Job, stored); err != nil {
+		return nil, nil, err
+	}
 	if err := c.a.checkProtectedVersion(ctx, s.Job, stored); err != nil {
 		return nil, nil, err
 	}

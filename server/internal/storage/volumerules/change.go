@@ -180,11 +180,14 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 			return err
 		}
 	}
-	growth := requested(stored, next)
+	place, mib := PlaceOf(next), requested(stored, next)
+	growth := mib
+	if copyMiB := next.GetState().GetCopyMib(); s.FeatureLevel() >= JobDiskLevel { // a namespace at its quota must still get its backups
+		growth -= copyMiB - min(copyMiB, stored.GetState().GetCopyMib())
+	}
 	if err := cmp.Or(checkShared(s, stored, next), checkQuota(s, namespace, growth)); err != nil {
 		return err
 	}
-	place, mib := PlaceOf(next), growth
 	if move := next.GetState().GetMove(); move != nil && stored.GetState().GetMove() == nil {
 		place, mib = PlaceOfCopy(move), Size(next)+footprint.Snapshots(next)
 	}

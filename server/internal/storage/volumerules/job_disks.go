@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
@@ -33,25 +34,68 @@ func vmDisks(g *berthv1.Group) []berthv1.PersistentDisk {
 }
 
 // DiskSizes returns Job.vm_disk_mib for the version that follows stored, which may be nil. Disks never
-// shrink, so one that both versions have keeps at least its size.
+// shrink, and a detached one stays with its instance, so the version inherits the sizes of existing disks.
 func DiskSizes(s State, job, stored *berthv1.Job) (sizes map[string]uint64) {
 	for _, g := range job.GetGroups() {
 		old := stored.GroupNamed(g.GetName())
-		for _, d := range vmDisks(g) {
-			size := g.TaskNamed(d.Task).DiskMiB(d.Name)
-			kept := func(o berthv1.PersistentDisk) bool {
-				return o.Satisfies(d) || o.SameName(d) && g.GetStateful().GetStickyDisk()
-			}
-			if !stored.GetPurge() && stored.KeepsDisks(g.GetName()) && slices.ContainsFunc(vmDisks(old), kept) {
-				size = max(size, diskSize(s, stored, old, d))
-			}
-			if sizes == nil {
-				sizes = map[string]uint64{}
-			}
-			sizes[diskKey(g, d)] = min(cmp.Or(size, imageMiB(s, job.GetNamespace(), d.Image)), maxDiskMiB)
+		if len(vmDisks(g))+len(vmDisks(old))+len(stored.GetVmDiskMib()) == 0 {
+			continue
 		}
+		existing := existingDisks(s, stored, old)
+		for _, d := range vmDisks(g) {
+			replaced := func(o berthv1.PersistentDisk) bool {
+				return o.SameName(d) && !o.Satisfies(d) && !g.GetStateful().GetStickyDisk()
+			}
+			key, size := diskKey(g, d), g.TaskNamed(d.Task).DiskMiB(d.Name)
+			if !slices.ContainsFunc(vmDisks(old), replaced) {
+				size = max(size, existing[key])
+			}
+			existing[key] = min(cmp.Or(size, imageMiB(s, job.GetNamespace(), d.Image)), maxDiskMiB)
+		}
+		if sizes == nil {
+			sizes = map[string]uint64{}
+		}
+		maps.Copy(sizes, existing)
 	}
 	return sizes
+}
+
+// existingDisks returns the sizes of the disks that the instances of a stored job's group may have. Both may be nil.
+func existingDisks(s State, job *berthv1.Job, g *berthv1.Group) map[string]uint64 {
+	sizes := map[string]uint64{}
+	if g == nil || job.GetPurge() || !job.KeepsDisks(g.GetName()) && !isRunning(job) {
+		return sizes
+	}
+	maps.Copy(sizes, detachedDisks(s, job, g))
+	for _, d := range vmDisks(g) {
+		sizes[diskKey(g, d)] = diskSize(s, job, g, d)
+	}
+	return sizes
+}
+
+// detachedDisks returns the sizes of the disks that a group no longer lists, and that its instances may still
+// have. A sticky disk keeps them. Otherwise they go to the recycle bin when the allocation is replaced.
+func detachedDisks(s State, job *berthv1.Job, g *berthv1.Group) map[string]uint64 {
+	sizes := maps.Clone(job.GetVmDiskMib())
+	maps.DeleteFunc(sizes, func(key string, _ uint64) bool { return !strings.HasPrefix(key, g.GetName()+"/") })
+	for _, d := range vmDisks(g) {
+		delete(sizes, diskKey(g, d))
+	}
+	if len(sizes) == 0 || g.GetStateful().GetStickyDisk() {
+		return sizes
+	}
+	current := s.Job(job.GetNamespace(), job.GetName())
+	for a := range s.AllocsByJob(job.GetNamespace(), job.GetName()) {
+		older := job.GetVersion() != current.GetVersion() || a.GetCreateTime().AsTime().Before(current.GetSubmitTime().AsTime())
+		if a.GetGroup() == g.GetName() && !a.Ended() && older {
+			return sizes
+		}
+	}
+	return nil
+}
+
+func isRunning(job *berthv1.Job) bool {
+	return !job.GetStopped() && job.GetStatus() != berthv1.Job_dead
 }
 
 // diskSize returns the size of a disk of a stored job. The jobs of earlier releases have no record of it.
@@ -72,12 +116,18 @@ func imageMiB(s State, namespace, ref string) uint64 {
 
 // jobDisks returns the space of a job's VM disks by pool. job may be nil.
 func jobDisks(s State, job *berthv1.Job) (byPool map[string]uint64) {
+	add := func(pool string, g *berthv1.Group, mib uint64) {
+		if byPool == nil {
+			byPool = map[string]uint64{}
+		}
+		byPool[cmp.Or(pool, LocalPool)] += instancesWithDisks(s, job, g) * mib
+	}
 	for _, g := range job.GetGroups() {
 		for _, d := range vmDisks(g) {
-			if byPool == nil {
-				byPool = map[string]uint64{}
-			}
-			byPool[cmp.Or(d.Storage, LocalPool)] += instancesWithDisks(s, job, g) * diskSize(s, job, g, d)
+			add(d.Storage, g, diskSize(s, job, g, d))
+		}
+		for _, mib := range detachedDisks(s, job, g) {
+			add(LocalPool, g, mib)
 		}
 	}
 	return byPool
@@ -85,9 +135,8 @@ func jobDisks(s State, job *berthv1.Job) (byPool map[string]uint64) {
 
 // instancesWithDisks returns how many instances of a group can have their disks at one time.
 func instancesWithDisks(s State, job *berthv1.Job, g *berthv1.Group) uint64 {
-	running := !job.GetStopped() && job.GetStatus() != berthv1.Job_dead
 	switch n := scheduler.GroupSize(job, g); {
-	case job.IsParent() || job.GetPurge() || !running && !job.KeepsDisks(g.GetName()):
+	case job.IsParent() || job.GetPurge() || !isRunning(job) && !job.KeepsDisks(g.GetName()):
 		return 0
 	case job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch:
 		return uint64(s.NodeCount())
@@ -137,6 +186,9 @@ func CheckJobDisks(s State, job, stored *berthv1.Job) error {
 	var err error
 	for _, pool := range slices.Sorted(maps.Keys(after)) {
 		more := after[pool] - min(after[pool], before[pool])
+		if _, denied := UsablePool(s, namespace, pool); more > 0 && pool == LocalPool && denied != nil {
+			return denied
+		}
 		total, err = total+more, cmp.Or(err, checkShare(s, namespace, PoolNamed(s, pool), more))
 	}
 	if err = cmp.Or(checkQuota(s, namespace, total), err); err == nil {

@@ -2,8 +2,10 @@ package volumerules
 
 import (
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -94,5 +96,24 @@ func TestJobDisksNeverShrink(t *testing.T) {
 	purged.Purge = true
 	if got := DiskSizes(world(image), next, purged)["g/vm/data"]; got != 1 {
 		t.Errorf("the disk of a new job of that name has %d MiB, want 1", got)
+	}
+}
+
+func TestDetachedDisksCountUntilTheirAllocationIsReplaced(t *testing.T) {
+	stored, next := vmJob(t, "db", "", "ephemeral = true", blank("60MiB")), vmJob(t, "db", "", "ephemeral = true", `kernel = "/k"`)
+	old := &berthv1.Alloc{Id: "00000000-0000-4000-8000-000000000001", Namespace: "small", Job: "db", Group: "g", NodeId: "n1", CreateTime: timestamppb.New(epoch)}
+	next.Version, next.SubmitTime = 2, timestamppb.New(epoch.Add(time.Hour))
+	next.VmDiskMib = DiskSizes(world(stored, old), next, stored)
+	if got := NamespaceMiB(world(next, old), "small"); got != 60 {
+		t.Errorf("with the old allocation, the job counts with %d MiB, want 60", got)
+	}
+	again := vmJob(t, "db", "", "ephemeral = true", blank("1MiB"))
+	if got := DiskSizes(world(next, old), again, next)["g/vm/data"]; got != 60 {
+		t.Errorf("attached again, the disk has %d MiB, want 60", got)
+	}
+	successor := proto.CloneOf(old)
+	successor.CreateTime = timestamppb.New(epoch.Add(2 * time.Hour))
+	if got := NamespaceMiB(world(next, successor), "small"); got != 0 {
+		t.Errorf("with a new allocation, the job counts with %d MiB", got)
 	}
 }

@@ -43,6 +43,7 @@ type State interface {
 	ImageBytes(namespace string) uint64
 	ResolveImage(namespace, ref string) *berthv1.Image
 	NodeCount() int
+	AllocsByJob(namespace, job string) iter.Seq[*berthv1.Alloc]
 	Job(namespace, name string) *berthv1.Job
 	Jobs(namespace, start string) iter.Seq[*berthv1.Job]
 }
