@@ -66,6 +66,9 @@ func restoreInPlace(ctx context.Context, a *cli.App, c *client.Client, ref *bert
 	q := &berthv1.RestoreAllocRequest{AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine()}
 	question := "Replace the disks of " + name + " and its snapshots with the backup?"
 	if disk != "" {
+		if err := checkRestoresOneDisk(ctx, c); err != nil {
+			return err
+		}
 		q.Disks, what = []string{disk}, "disk "+disk
 		question = "Permanently overwrite disk " + disk + " of " + name + " with the backup? A running VM restarts."
 	} else {
@@ -90,6 +93,18 @@ func restoreInPlace(ctx context.Context, a *cli.App, c *client.Client, ref *bert
 			a.Printf("Restarted %s with %s of backup %s.\n", name, what, f.Backup.GetId())
 		}
 	})
+}
+
+// oneDiskLevel is the feature level from which servers know RestoreAllocRequest.disks.
+const oneDiskLevel = 5
+
+// checkRestoresOneDisk refuses a cluster whose leader may ignore the selection, and overwrite all disks.
+func checkRestoresOneDisk(ctx context.Context, c *client.Client) error {
+	v, err := c.Status.GetVersion(ctx, &berthv1.GetVersionRequest{})
+	if err != nil || v.GetClusterFeatureLevel() >= oneDiskLevel {
+		return err
+	}
+	return problem.New(problem.Unsupported, "-disk", "restoring one disk in place needs feature level %d", oneDiskLevel).WithRemedy("upgrade all servers")
 }
 
 // explainInterruption returns the error of a restore's stream, and notes if the restore continues after Ctrl-C.

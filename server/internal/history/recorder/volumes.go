@@ -49,7 +49,7 @@ func (s subject) describeVolumeUpdate(before, after *berthv1.Volume) {
 	if fields := changedFields(before.GetSpec(), after.GetSpec()); len(fields) > 0 {
 		s.emit(event{action: "updated", detail: changed(fields)})
 	}
-	if source := is.GetOperation().GetVm().GetRestore(); source != nil && was.GetOperation() == nil {
+	if source := is.GetOperation().GetVm().GetRestore(); source.GetStartTime() != nil && was.GetOperation() == nil {
 		s.emit(event{action: "requested", summary: "requested the restore of %s from a backup", detail: source.GetId()})
 	} else if r := is.GetRestore(); r != nil && is.GetOperation() == nil && !r.GetTime().AsTime().Equal(was.GetRestore().GetTime().AsTime()) {
 		summary := "the restore of %s ended without changing it"
@@ -66,7 +66,7 @@ func (s subject) describeVolumeUpdate(before, after *berthv1.Volume) {
 	for _, snapshot := range missing(was.GetSnapshots(), is.GetSnapshots(), (*berthv1.VolumeSnapshot).GetName) {
 		s.emit(event{action: "snapshot", summary: "deleted a snapshot of %s", detail: snapshot.GetName()})
 	}
-	if id := is.GetLastBackup().GetId(); id != "" && id != was.GetLastBackup().GetId() {
+	if id := is.GetLastBackup().GetId(); id != "" && id != was.GetLastBackup().GetId() && !isOlder(is.GetLastBackup(), was.GetLastBackup()) {
 		s.emit(event{action: "backup", summary: "backed up %s", detail: id})
 	}
 	if is.GetBackupError() != "" && was.GetBackupError() == "" {
@@ -88,4 +88,9 @@ func onNode(name string) string {
 		return ""
 	}
 	return " on " + name
+}
+
+// isOlder reports whether a volume's newest backup has stepped back, because a later one was deleted.
+func isOlder(b, than *berthv1.VolumeBackup) bool {
+	return b.GetCreateTime().AsTime().Before(than.GetCreateTime().AsTime())
 }

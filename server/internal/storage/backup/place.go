@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +16,9 @@ import (
 )
 
 const defaultTarget = "default"
+
+// destinationTimeout limits the listing of a destination that a request has not named.
+const destinationTimeout = 30 * time.Second
 
 // placeOf returns the place of a VM's backups: the requested one, or else its group's target. group may be nil.
 func placeOf(place string, group *berthv1.Group) string {
@@ -79,13 +83,17 @@ func (s backupService) withDestination(ctx context.Context, from source) ([]*ber
 	}
 	q := proto.CloneOf(from.ref)
 	q.Place, q.Selected = "", false
-	old, _ := s.list(ctx, q, from.node) // most nodes have no destination
+	// Most nodes have no destination, and one that hangs must not block the target.
+	brief, cancel := context.WithTimeout(ctx, destinationTimeout)
+	defer cancel()
+	old, _ := s.list(brief, q, from.node)
 	if len(old) == 0 {
 		return nil, nil
 	}
 	q.Place = from.ref.GetPlace()
 	current, err := s.list(ctx, q, from.node)
-	if err != nil && !slices.Contains([]problem.Kind{problem.NotFound, problem.Denied, problem.Unsupported}, problem.KindOf(err)) { // otherwise it cannot have any
+	// A target that cannot be read may have newer backups, so only an explicit ID selects an old one then.
+	if selected := from.ref.GetId() != "" && newestMatch(old, from.ref.GetId()) != nil; err != nil && !selected && !problem.Is(err, problem.NotFound) {
 		return nil, err
 	}
 	return slices.SortedStableFunc(slices.Values(append(old, current...)), func(a, b *berthv1.Backup) int { return cmp.Compare(a.GetId(), b.GetId()) }), nil

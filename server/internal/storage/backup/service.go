@@ -55,11 +55,23 @@ func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFra
 	return s.a.FollowAlloc(stream.Context(), &q.AllocId, &q.Task, rpc.OneTask, order, forwardFrames(stream))
 }
 
+// checkComplete refuses to copy a VM whose volumes a restore has left half-written.
+func (s backupService) checkComplete(allocID string) error {
+	view := s.a.Store.View()
+	alloc, _ := rpc.Allocs.Find(view, allocID) // the copy reports a missing allocation
+	for _, grant := range alloc.GetAssignment().GetVolumes() {
+		if err := volumerules.Incomplete(volumerules.Find(view, alloc.GetNamespace(), grant.GetName())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // withSnapshots adds the access to the VM's volumes to an order that copies a snapshot.
 func (s backupService) withSnapshots(ctx context.Context, order *berthv1.StreamOrder) error {
 	q := cmp.Or(order.GetExport(), order.GetCapture().GetAlloc())
 	if q.GetSnapshot() == "" {
-		return nil
+		return s.checkComplete(q.GetAllocId())
 	}
 	task := q.GetTask()
 	alloc, job, _, err := s.a.LocateTask(ctx, q.GetAllocId(), &task)

@@ -193,7 +193,9 @@ func chooseNode(view *state.View, namespace, name string, mib uint64, wanted *be
 func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bool) (dataKept bool, err error) {
 	_ = m.note(v, stepDestroy, nil)
 	inBin, restoring := volumerules.Deleted(v), v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetRestore() != ""
-	if checkUnused(m.cfg.Store.View(), v, force) == nil {
+	idle := proto.CloneOf(v)
+	idle.State.Operation = nil
+	if checkDeletable(m.cfg.Store.View(), idle, purge, force) == nil { // a refused deletion must not end a restore
 		if err := m.abandonForDeletion(ctx, v, "volume "+v.GetName()+" was deleted"); err != nil {
 			return false, err
 		}

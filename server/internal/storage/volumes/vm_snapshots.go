@@ -162,7 +162,7 @@ func (m *Manager) operateVM(ctx context.Context, vm *volumerules.VM, s *berthv1.
 	for i, v := range vm.Volumes {
 		m.awaitIdle(ctx, v)
 		if err := volumerules.Incomplete(v); err != nil && !slices.Contains(s.GetVolumes(), vm.Parts[i]) {
-			return nil, err.WithRemedy("use a backup or a snapshot that includes it, or remove the disk")
+			return nil, err.WithRemedy("use a backup or a snapshot that includes it, or remove the disk and replace the allocation")
 		}
 		unopened = unopened || v.GetState().GetRestore().Incomplete()
 	}
@@ -348,9 +348,10 @@ func (m *Manager) finishVM(ctx context.Context, v *berthv1.Volume, result *berth
 			if own.GetVm().GetId() != op.GetId() {
 				continue
 			}
+			mayHaveWritten := own.GetAction() == berthv1.VolumeOperation_revert && !own.GetVm().GetRestore().GetVerifying()
 			switch next.State.Operation, next.StatusReason = nil, ""; {
-			case failure != nil && recorded && op.GetAllocId() == "":
-				recordUnsuccessful(next, op, true, "its node was removed, and the next one could not continue: "+reasonOf(failure))
+			case failure != nil && recorded && (op.GetAllocId() == "" || mayHaveWritten && view.Node(own.GetNodeId()) == nil):
+				recordUnsuccessful(next, op, true, "its node was removed, and no other could continue: "+reasonOf(failure))
 			case failure != nil && recorded && op.GetRestore() != nil:
 				recordUnsuccessful(next, op, false, reasonOf(failure))
 			case failure != nil && op.GetAllocId() == "":
