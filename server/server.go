@@ -155,7 +155,7 @@ func (s *Server) newAPI() (err error) {
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, ImageKeeper: s.images, ImageBuilder: builder, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
-		OnDemandOVN: s.onDemandOVN(), Process: s.process(), Peering: s.peering, History: s.history,
+		OnDemandOVN: s.onDemandOVN(), Development: s.cfg.Development, Process: s.process(), Peering: s.peering, History: s.history,
 		Leader: features.Leader{OVN: s.ovn, Commit: s.cluster.Propose, SetPastUse: s.leader.setPastUse, Plan: func() rebalancer.Loop { return s.leader.loop.Load() }},
 	})
 	if err != nil {

@@ -132,8 +132,10 @@ func projectStatus(a *cli.App) *cobra.Command {
 		if d := kind.Spec(r); d.GetNetwork() != "" {
 			network = d.GetNetwork() + ", with the security groups: " + cmp.Or(strings.Join(d.GetSecurityGroups(), ", "), "none")
 		}
-		if b := kind.Spec(r).GetBackup(); b.GetSchedule() != "" {
-			backup = fmt.Sprintf("%s (UTC), to target %s", ui.OneLine(b.GetSchedule()), b.GetTarget())
+		if b := usage.GetBackup(); b.GetSchedule() != "" {
+			backup = fmt.Sprintf("%s (UTC), to target %s, for all VMs and volumes without a backup block", ui.OneLine(b.GetSchedule()), b.GetTarget())
+		} else if b != nil {
+			backup = "none (opted out)"
 		}
 		a.Printf("%s\nNetwork  %s\nBackups  %s\n\n", a.Paint(ui.Bold, name), network, backup)
 		printQuota(a, usage)

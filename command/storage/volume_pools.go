@@ -101,6 +101,9 @@ func volumePools(a *cli.App) *cobra.Command {
 				} else if p.GetWarning() != "" {
 					status = "degraded: " + ui.OneLine(p.GetWarning())
 				}
+				if p.GetDefault() {
+					status += " (default)"
+				}
 				return []any{p.GetName(), p.GetType(), cmp.Or(p.GetNodeName(), ui.Count(p.GetNodes(), "node")), optionalMiB(p.GetCapacityMib()), optionalMiB(p.GetUsedMib()),
 					optionalMiB(p.GetProvisionedMib()), status}
 			},
@@ -132,11 +135,15 @@ func printPoolVolume(field cli.Field, v *berthv1.Volume) {
 	field("Renamed", when(x.GetFormerName() != "", "from %s", x.GetFormerName()))
 	field("Limits", when(spec.GetIops() > 0, "%d IOPS", spec.GetIops()), when(spec.GetBandwidthMib() > 0, "%s/s", ui.MiB(spec.GetBandwidthMib())))
 	field("Snapshot", when(spec.GetSnapshot() != nil, "%q, keep %d", spec.GetSnapshot().GetSchedule(), spec.GetSnapshot().GetKeep()), when(x.GetSnapshotError() != "", "failed: %s", x.GetSnapshotError()))
-	policy, due := spec.GetBackup(), x.GetBackupDueTime()
+	policy, due := x.GetBackupPolicy(), x.GetBackupDueTime()
+	if x.GetBackupOrigin() == "vm" {
+		policy = nil
+	}
 	field("Backup", when(x.GetLastBackup() != nil, "newest %s", ui.Ago(x.GetLastBackup().GetCreateTime())), when(policy != nil && x.GetLastBackup() == nil, "none yet"),
-		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due)), when(policy.GetSchedule() != "", "%q", policy.GetSchedule()),
+		when(due != nil && time.Since(due.AsTime()) > lateBackup, "LATE (due %s)", ui.Ago(due)),
 		when(policy != nil, "keep %d at %s", policy.GetKeep(), policy.GetTarget()), when(policy.GetHourly() > 0, "%d hourly", policy.GetHourly()),
 		when(policy.GetDaily() > 0, "%d daily", policy.GetDaily()), when(policy.GetWeekly() > 0, "%d weekly", policy.GetWeekly()), when(x.GetBackupError() != "", "failed: %s", x.GetBackupError()))
+	field("Schedule", FormatBackupSchedule(x.GetBackupPolicy(), x.GetBackupOrigin()))
 	for _, w := range x.GetWriters() {
 		field("Fenced", when(w.GetFenceTime() != nil, "allocation %s on node %s, %s", ui.ShortID(w.GetAllocId()), cmp.Or(w.GetNodeName(), ui.ShortID(w.GetNodeId())),
 			ui.Ago(w.GetFenceTime())))

@@ -27,6 +27,8 @@ type volumeFlags struct {
 	follow                                   bool
 	snapshotSchedule, backupSchedule, target string
 	snapshotKeep, backupKeep                 uint32
+	// inherited has the backup settings that a volume without its own keeps when a flag changes others.
+	inherited *berthv1.BackupPolicy
 }
 
 func (f *volumeFlags) register(cmd *cobra.Command) {
@@ -37,9 +39,9 @@ func (f *volumeFlags) register(cmd *cobra.Command) {
 	flags.BoolVar(&f.follow, "follow", false, "let a drain move a local volume to another node")
 	flags.StringVar(&f.snapshotSchedule, "snapshot-schedule", "", "cron `expression` in UTC for snapshots; empty for none")
 	flags.Uint32Var(&f.snapshotKeep, "snapshot-keep", 0, "`number` of scheduled snapshots to keep (default 7)")
-	flags.StringVar(&f.backupSchedule, "backup-schedule", "", "cron `expression` in UTC for backups; empty for none")
+	flags.StringVar(&f.backupSchedule, "backup-schedule", "", "cron `expression` in UTC for backups; empty opts out of the project's policy")
 	flags.Uint32Var(&f.backupKeep, "backup-keep", 0, "`number` of backups to keep (default 7)")
-	flags.StringVar(&f.target, "backup-target", "", "`name` of the backup target (default \"default\"); empty removes the backup settings")
+	flags.StringVar(&f.target, "backup-target", "", "`name` of the backup target (default \"default\"); empty removes the backup settings, so that the project's policy applies")
 }
 
 // ParseMiB parses the size in a flag, in MiB.
@@ -82,7 +84,7 @@ func (f *volumeFlags) apply(cmd *cobra.Command, spec *berthv1.VolumeSpec) (err e
 		spec.Snapshot = nil
 	}
 	if given("backup-schedule") || given("backup-keep") || given("backup-target") {
-		old := spec.GetBackup()
+		old := cmp.Or(spec.GetBackup(), f.inherited)
 		spec.Backup = &berthv1.BackupPolicy{Target: cmp.Or(f.target, old.GetTarget()), Schedule: old.GetSchedule(), Keep: cmp.Or(f.backupKeep, old.GetKeep())}
 		spec.Backup.Hourly, spec.Backup.Daily, spec.Backup.Weekly = old.GetHourly(), old.GetDaily(), old.GetWeekly()
 		if given("backup-schedule") {
@@ -101,13 +103,13 @@ func VolumePlace(v *berthv1.Volume) string {
 }
 
 // changeVolume edits the settings of a volume in a pool, moves it if node is set, and prints the result.
-func changeVolume(ctx context.Context, a *cli.App, c *client.Client, name, node string, edit func(*berthv1.VolumeSpec) error) error {
+func changeVolume(ctx context.Context, a *cli.App, c *client.Client, name, node string, edit func(*berthv1.Volume, *berthv1.VolumeSpec) error) error {
 	before, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: name})
 	if err != nil {
 		return err
 	}
 	spec := proto.CloneOf(cmp.Or(before.GetSpec(), &berthv1.VolumeSpec{}))
-	if err := edit(spec); err != nil {
+	if err := edit(before, spec); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, VolumeTimeout)
@@ -124,7 +126,12 @@ func volumeUpdate(a *cli.App) *cobra.Command {
 	var cmd *cobra.Command
 	cmd = a.Remote("update NAME", "Change the size, limits or schedules of a volume in a pool", "Only the settings that you specify are changed. The volume may be in use.",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			return changeVolume(ctx, a, c, args[0], "", func(spec *berthv1.VolumeSpec) error { return f.apply(cmd, spec) })
+			return changeVolume(ctx, a, c, args[0], "", func(v *berthv1.Volume, spec *berthv1.VolumeSpec) error {
+				if v.GetState().GetBackupOrigin() == "project" {
+					f.inherited = v.GetState().GetBackupPolicy()
+				}
+				return f.apply(cmd, spec)
+			})
 		})
 	f.register(cmd)
 	return a.WithOutput(cmd)
@@ -132,7 +139,7 @@ func volumeUpdate(a *cli.App) *cobra.Command {
 
 func volumeResize(a *cli.App) *cobra.Command {
 	cmd := a.Remote("resize NAME SIZE", "Grow a volume in a pool", "The volume may be in use. It cannot shrink.", func(ctx context.Context, c *client.Client, args []string) error {
-		return changeVolume(ctx, a, c, args[0], "", func(spec *berthv1.VolumeSpec) (err error) {
+		return changeVolume(ctx, a, c, args[0], "", func(_ *berthv1.Volume, spec *berthv1.VolumeSpec) (err error) {
 			if spec.SizeMib, err = ParseMiB("SIZE", args[1]); err == nil && spec.GetSizeMib() == 0 {
 				err = problem.New(problem.Invalid, "SIZE", "a volume cannot shrink")
 			}
@@ -151,7 +158,10 @@ func volumeMove(a *cli.App) *cobra.Command {
 			if pool+node == "" {
 				return cli.UsageError(cmd, "specify -pool, -node or both")
 			}
-			return changeVolume(ctx, a, c, args[0], node, func(spec *berthv1.VolumeSpec) error { spec.Pool = cmp.Or(pool, spec.GetPool()); return nil })
+			return changeVolume(ctx, a, c, args[0], node, func(_ *berthv1.Volume, spec *berthv1.VolumeSpec) error {
+				spec.Pool = cmp.Or(pool, spec.GetPool())
+				return nil
+			})
 		})
 	cmd.Flags().StringVar(&pool, "pool", "", "`name` of the new storage pool")
 	cmd.Flags().StringVar(&node, "node", "", "name or ID of the new `node`, for a local pool")

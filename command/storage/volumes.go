@@ -60,7 +60,7 @@ func volumeCreate(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a pool, and in a cluster with one node")
 	cmd.Flags().StringVar(&q.Owner, "owner", "", "owner of the directory, as numeric `UID:GID`")
 	cmd.Flags().StringVar(&q.Mode, "mode", "", "`permissions` of the directory (default 0777, or 0700 with -owner)")
-	cmd.Flags().StringVar(&spec.Pool, "pool", "", "`name` of the storage pool (default \"local\")")
+	cmd.Flags().StringVar(&spec.Pool, "pool", "", "`name` of the storage pool (default: the default pool, or else local)")
 	cmd.Flags().StringVar(&spec.Content, "content", "", "`kind` of content: filesystem for tasks (the default), or disk for VMs")
 	cmd.Flags().BoolVar(&spec.Shared, "shared", false, "let many nodes write the volume concurrently; needs a filesystem or CSI pool")
 	cmd.Flags().BoolVar(&spec.Thick, "thick", false, "allocate all space now")

@@ -113,11 +113,18 @@ func vmBackupAttach(a *cli.App) *cobra.Command {
 func vmBackupSchedule(a *cli.App) *cobra.Command {
 	var cmd *cobra.Command
 	given := &berthv1.BackupPolicy{}
-	cmd = vmEdit(a, "schedule VM CRON|off", "Set when a VM is backed up, and how many backups are kept", "CRON is a cron expression in UTC. Settings without a flag keep their values.",
+	cmd = vmEdit(a, "schedule VM CRON|off|project", "Set when a VM is backed up, and how many backups are kept",
+		"CRON is a cron expression in UTC. Settings without a flag keep their values. \"off\" opts out of the project's policy, and \"project\" returns to it.",
 		func(q *berthv1.EditVMRequest, vm *berthv1.VMInfo, args []string) error {
+			if args[0] == "project" {
+				if q.Backup = (&berthv1.BackupPolicy{}); slices.ContainsFunc([]string{"target", "keep", "hourly", "daily", "weekly"}, cmd.Flags().Changed) {
+					return cli.UsageError(cmd, "the project's policy takes no settings")
+				}
+				return nil
+			}
 			b := cmp.Or(proto.CloneOf(vm.GetBackup()), &berthv1.BackupPolicy{})
 			if b.Schedule, b.Target = args[0], cmp.Or(given.GetTarget(), b.GetTarget()); args[0] == "off" {
-				b.Schedule = ""
+				b.Schedule, b.Target = "", cmp.Or(b.GetTarget(), "default") // an empty message would remove the settings
 			}
 			for name, field := range map[string]*uint32{"keep": &b.Keep, "hourly": &b.Hourly, "daily": &b.Daily, "weekly": &b.Weekly} {
 				if cmd.Flags().Changed(name) {

@@ -54,7 +54,7 @@ func vmCreate(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.maxMemory, "max-memory", "", "`size` up to which the memory grows without a restart")
 	flags.Uint32Var(&spec.Gpus, "gpus", 0, "`number` of GPUs (default: the size's)")
 	flags.StringArrayVar(&f.disks, "disk", nil, "`size` of the root disk, or NAME=SIZE for another disk; repeatable")
-	flags.StringVar(&f.pool, "pool", "", "storage `pool` of the disks (default: local)")
+	flags.StringVar(&f.pool, "pool", "", "storage `pool` of the disks (default: the default pool)")
 	flags.BoolVar(&f.encrypted, "encrypted", false, "encrypt the disks")
 	flags.StringArrayVar(&f.mounts, "mount", nil, "shared volume for the guest to mount, as `VOLUME:PATH`, or VOLUME:PATH:ro; repeatable")
 	flags.StringArrayVar(&f.networks, "network", nil, "`name` of a network, or NAME=ADDRESS; repeatable (default: the network \"default\", or else NAT)")

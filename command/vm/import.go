@@ -72,7 +72,7 @@ func importCommand(a *cli.App) *cobra.Command {
 	flags.StringArrayVar(&f.addresses, "address", nil, "static `address` of the guest's first NIC, or MAC=ADDRESS; repeatable")
 	flags.StringArrayVar(&f.datastores, "datastore", nil, "map a datastore to a storage pool, as `SOURCE=POOL`; repeatable")
 	flags.StringVar(&f.mapFile, "map", "", "HCL `file` with the maps networks, addresses and datastores")
-	flags.StringVar(&f.Pool, "pool", "", "storage `pool` of the other disks (default: local)")
+	flags.StringVar(&f.Pool, "pool", "", "storage `pool` of the other disks (default: the root disk's, or the default pool)")
 	flags.BoolVar(&f.Encrypted, "encrypted", false, "encrypt the disks")
 	flags.StringArrayVar(&f.Dirs, "dir", nil, "another `directory` from which disks may be read; repeatable")
 	flags.StringVar(&f.listFile, "list", "", "`file` with one source on each line")

@@ -38,7 +38,7 @@ func printImportPlan(a *cli.App, x *vmImport) {
 		if d.GetSizeMib() > 0 {
 			size = ui.MiB(d.GetSizeMib())
 		}
-		disks.Add(d.GetName(), ui.OneLine(from.Label), size, d.GetBus(), position(d.GetBootOrder()), ui.OneLine(d.GetPool()), ui.OneLine(from.Datastore), ui.OneLine(cmp.Or(from.Path, "(blank)")))
+		disks.Add(d.GetName(), ui.OneLine(from.Label), size, d.GetBus(), position(d.GetBootOrder()), ui.OneLine(cmp.Or(d.GetPool(), "default")), ui.OneLine(from.Datastore), ui.OneLine(cmp.Or(from.Path, "(blank)")))
 	}
 	nics := ui.NewTable(ui.Column{Title: "NIC"}, ui.Column{Title: "MAC"}, ui.Column{Title: "MODEL"}, ui.Column{Title: "BOOT"}, ui.Column{Title: "SOURCE NETWORK", Shrink: 14},
 		ui.Column{Title: "NETWORK"}, ui.Column{Title: "ADDRESSES"})

@@ -3,7 +3,6 @@ package vm
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -108,9 +107,7 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 		field("Protected", "yes")
 	}
 	field("Backup", strings.TrimSuffix(backupAge(vm)+": "+vm.GetBackupError(), ": "))
-	if b := vm.GetBackup(); b.GetSchedule() != "" {
-		field("Schedule", fmt.Sprintf("%s (UTC), to target %s", b.GetSchedule(), cmp.Or(b.GetTarget(), "default")))
-	}
+	field("Schedule", storage.FormatBackupSchedule(vm.GetBackup(), vm.GetBackupOrigin()))
 	if vm.GetState() == berthv1.VMWaiting {
 		explainBlocked(ctx, a, c, vm.GetNamespace(), vm.GetJob(), vm.GetGroup(), 0, false)
 	}

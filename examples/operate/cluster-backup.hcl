@@ -1,8 +1,8 @@
-# Backs up the cluster's state, keys and images every night. First create the two variables, and keep
-# a copy of the passphrase outside the cluster:
+# The first backup target starts nightly backups of all projects and of the cluster's state, keys and images.
+# The second block only changes their number. Keep the password and the passphrase outside the cluster:
 #
-#   berth var put backups password=...
-#   berth var put @cluster-backup passphrase=...
+#   berth var put backups password=...      # before applying this file
+#   berth operator snapshot passphrase      # afterwards
 
 backup_target "default" {
   location    = "/mnt/backups"

@@ -17,5 +17,6 @@ ceph "default" {
 }
 
 storage_pool "ceph" {
+  default = true
   rbd { ceph = "default" }
 }

@@ -86,3 +86,12 @@ export function titleOf(name: string): string {
 /** inSentence undoes the capital letter of a heading, unless that starts with an acronym or a name. */
 export const inSentence = (title: string) =>
   title.replace(/^(?!Ceph)[A-Z](?=[a-z]+\b)/, (letter) => letter.toLowerCase());
+
+const backupOrigins: Record<string, string> = { project: " (the project's policy)", vm: " (with its VM)" };
+
+/** backupSchedule describes the backup policy that applies to data, and its origin. */
+export function backupSchedule(policy?: { schedule: string; target: string }, origin = "") {
+  const from = backupOrigins[origin] ?? "";
+  if (policy?.schedule) return `${policy.schedule} (UTC), to target ${policy.target}${from}`;
+  return origin === "" || (origin === "vm" && !policy) ? "None" : `Only on demand${from}`;
+}

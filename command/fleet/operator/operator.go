@@ -23,7 +23,7 @@ func Commands(core *cli.App) *cobra.Command {
 		a.Group("raft", "Manage the Raft configuration", "", a.raftList(),
 			a.Delegate(program.Daemon, "operator raft recover", "Recover a cluster from one surviving server's data directory"),
 			a.raftTransfer()),
-		a.Group("snapshot", "Manage snapshots of the cluster state, and backups of the whole cluster", "", a.snapshotSave(), a.snapshotBackUp(), a.snapshotList(), a.snapshotRestore(),
+		a.Group("snapshot", "Manage snapshots of the cluster state, and backups of the whole cluster", "", a.snapshotSave(), a.snapshotBackUp(), a.snapshotList(), a.snapshotPassphrase(), a.snapshotRestore(),
 			a.snapshotCredentials(), a.snapshotConfirm(),
 			a.Delegate(program.Daemon, "operator snapshot inspect", "Verify a snapshot or a cluster backup, and summarize its content")),
 		a.Group("scheduler", "Show or change the scheduler settings", "", a.schedulerGet(), a.schedulerSet()),

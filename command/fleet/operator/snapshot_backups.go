@@ -31,6 +31,20 @@ func (a *app) snapshotBackUp() *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
+func (a *app) snapshotPassphrase() *cobra.Command {
+	cmd := a.Remote("passphrase", "Show the generated passphrase of the cluster backups",
+		"Keep it outside the cluster: no cluster backup can be restored without it. A passphrase that an admin has set cannot be shown.",
+		func(ctx context.Context, c *client.Client, _ []string) error {
+			r, err := c.Operator.RevealClusterPassphrase(ctx, &berthv1.RevealClusterPassphraseRequest{})
+			if err != nil {
+				return err
+			}
+			return a.Show(r, func() { a.Printf("%s\n", r.GetPassphrase()) })
+		})
+	cmd.Example = "  (umask 077; berth operator snapshot passphrase > pass.txt)"
+	return a.WithOutput(cmd)
+}
+
 func (a *app) snapshotList() *cobra.Command {
 	var passphraseFile string
 	cmd := a.Leaf("list [LOCATION]", "List the cluster backups at a backup target",

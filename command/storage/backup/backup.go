@@ -191,7 +191,7 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 	if !recorded && !encryptionGiven {
 		q.Spec.Encrypted = original.GetSpec().GetEncrypted()
 	}
-	if target := cmp.Or(ref.GetTarget(), original.GetSpec().GetBackup().GetTarget()); target != "" {
+	if target := ref.GetTarget(); target != "" {
 		q.Spec.Backup = &berthv1.BackupPolicy{Target: target}
 	}
 	v, err := c.Volumes.CreateVolume(ctx, q)

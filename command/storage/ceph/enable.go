@@ -33,7 +33,8 @@ type enableRun struct {
 func (a *app) enableCommand() *cobra.Command {
 	r := &enableRun{app: a}
 	cmd := a.Leaf("enable [HOST[:DISK]...]", "Build a Ceph cluster from the hosts' empty disks, or add disks to it",
-		"Lists the disks, asks, and then updates the ceph resource and declares a storage pool in it. Without arguments, it uses every empty disk. "+
+		"Lists the disks, asks, and then updates the ceph resource and declares a storage pool in it, which becomes the default for new volumes, VMs and packs. "+
+			"Without arguments, it uses every empty disk. "+
 			"A disk with any data is used only if -wipe names it. Run the command again to add hosts and disks. "+
 			"To prepare a host, run berth host setup ceph on it.",
 		r.run)
@@ -78,10 +79,11 @@ func (r *enableRun) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if !exists {
-		spec := resource.Encode(&berthv1.StoragePool{Rbd: &berthv1.RBDPool{Ceph: storagekind.Ceph.FixedName}})
+		spec := resource.Encode(&berthv1.StoragePool{Rbd: &berthv1.RBDPool{Ceph: storagekind.Ceph.FixedName}, Default: true})
 		if _, err := c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: storagekind.StoragePool.Name, Name: pool, Spec: spec, Check: true}); err != nil {
 			return err
 		}
+		r.Printf("New volumes, VMs and packs go to the pool %s unless they name another. Existing ones stay where they are.\n", pool)
 	}
 	if r.detach {
 		r.Printf("Declared the Ceph cluster and the storage pool %s. Follow them with: berth storage status\n", pool)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -113,7 +114,7 @@ func showJob(ctx context.Context, a *cli.App, c *client.Client, name string, lon
 	if err != nil {
 		return err
 	}
-	printJob(a, s)
+	printJob(a, s, projectBackup(ctx, c, s.GetJob()))
 	printRollout(a, s.GetDeployment())
 	printChildren(a, s)
 	if !s.GetJob().IsParent() {
@@ -133,7 +134,21 @@ func showJob(ctx context.Context, a *cli.App, c *client.Client, name string, lon
 	return nil
 }
 
-func printJob(a *cli.App, s *berthv1.JobStatus) {
+// projectBackup returns the namespace's backup policy if it applies to a job's VMs, or nil.
+func projectBackup(ctx context.Context, c *client.Client, j *berthv1.Job) *berthv1.BackupPolicy {
+	if j.GetType() == berthv1.Job_batch || j.GetType() == berthv1.Job_sysbatch || !slices.ContainsFunc(j.GetGroups(), inheritsBackups) {
+		return nil
+	}
+	usage, _ := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: j.GetNamespace()}) // only one line is lost
+	return usage.GetBackup()
+}
+
+func inheritsBackups(g *berthv1.Group) bool {
+	hasVolumes := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return len(t.VolumeDisks()) > 0 })
+	return g.GetBackup() == nil && g.MetalTask() == nil && (hasVolumes || g.HasPersistentDisks() && !g.GetEphemeral())
+}
+
+func printJob(a *cli.App, s *berthv1.JobStatus, project *berthv1.BackupPolicy) {
 	j := s.GetJob()
 	status := cli.JobStatusText(j.GetStatus(), j.GetStopped(), j.Failed())
 	a.Printf("%s  v%d  %s  %s", a.Paint(ui.Bold, j.GetName()), j.GetVersion(), j.GetType(), a.Status(status))
@@ -154,8 +169,12 @@ func printJob(a *cli.App, s *berthv1.JobStatus) {
 		a.Printf("protected: submit a version without protection before stopping it\n")
 	}
 	for _, g := range j.GetGroups() {
-		if policy := g.GetBackup(); policy.GetSchedule() != "" {
-			a.Printf("backups of group %s: %q to target %s, with %s\n", g.GetName(), policy.GetSchedule(), cmp.Or(policy.GetTarget(), "default"), storage.FormatBackupScope(g))
+		policy, origin := g.GetBackup(), ""
+		if inheritsBackups(g) {
+			policy, origin = project, " (the project's policy)"
+		}
+		if policy.GetSchedule() != "" {
+			a.Printf("backups of group %s: %q to target %s%s, with %s\n", g.GetName(), policy.GetSchedule(), cmp.Or(policy.GetTarget(), "default"), origin, storage.FormatBackupScope(g))
 		}
 	}
 	if j.GetParent() != "" {

@@ -79,6 +79,9 @@ func stored[T any](o *Object) (m T) {
 }
 
 func (h resources) plan(ctx context.Context, c *Change, p *Plan) error {
+	if stored[*berthv1.Resource](c.Live).GetProvisional() {
+		c.Live = nil // the declaration takes its place
+	}
 	if h.def.About().OneTime && c.Live == nil && p.fromOldExport(c) {
 		c.Skipped, c.Warnings = true, []string{"the file is an export of a whole cluster, so this would run again; to run it, apply it from a file of its own"}
 		return nil

@@ -41,7 +41,6 @@ func (h resources) completed(ctx context.Context, o *Object) (proto.Message, err
 		spec.PublicAddress = cmp.Or(spec.GetPublicAddress(), info.GetPublicAddress())
 	}
 	resolved := vmkind.VMResolved(stored[*berthv1.Resource](o))
-	spec.Backup = cmp.Or(spec.GetBackup(), resolved.GetDefaultBackup())
 	for _, n := range info.GetNetworks() {
 		if len(spec.GetNetworks()) == 0 && n.GetName() == resolved.GetDefaultNetwork() {
 			spec.Networks = []*berthv1.VMNetwork{{Name: n.GetName(), SecurityGroups: resolved.GetDefaultSecurityGroups()}}

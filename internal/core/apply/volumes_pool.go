@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/storage/storagekind"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -57,13 +56,6 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 		if m.GetNode() == "" || m.GetFollow() || strings.HasPrefix(live.GetNodeId(), m.GetNode()) {
 			m.Node = live.GetNodeName()
 		}
-		if m.GetBackup() == nil && old.GetBackup() != nil {
-			defaults, err := h.defaults(ctx, c.Namespace)
-			if err != nil {
-				return err
-			}
-			m.Backup = defaults.GetBackup()
-		}
 	}
 	c.compare()
 	spec := poolSpec(m)
@@ -94,16 +86,6 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 		return nil // the variable may be among those that this plan has yet to write
 	}
 	return err
-}
-
-// defaults returns the workload defaults of a namespace, or nil.
-func (h volumes) defaults(ctx context.Context, namespace string) (*berthv1.WorkloadDefaults, error) {
-	kind := workloadkind.WorkloadDefaults
-	r, err := h.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: namespace, Name: kind.FixedName})
-	if problem.Is(err, problem.NotFound) {
-		return nil, nil
-	}
-	return kind.Spec(r), err
 }
 
 // renamedFrom warns that the data that had a new volume's name is now under another name.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"testing"
@@ -77,5 +78,19 @@ func TestExpireParts(t *testing.T) {
 	deleted, snapshots := parts.Expire("vm", []*berthv1.Backup{manifest("newest")}, []*berthv1.Backup{manifest("base"), manifest("thinned")}, monday)
 	if len(deleted) != 1 || deleted[0].GetId() != "thinned" || !slices.Equal(snapshots, []string{"thinned", "orphan"}) {
 		t.Errorf("Expire deletes %v and the parts %q", deleted, snapshots)
+	}
+}
+
+func TestInheritedPolicySparesEarlierBackups(t *testing.T) {
+	var all []Snapshot
+	for i, inherited := range []string{"", "", "true", "true", "true"} {
+		all = append(all, Snapshot{ID: fmt.Sprint(i), Time: time.Unix(int64(i), 0), Labels: Labels{labelInherited: inherited}})
+	}
+	policy := &berthv1.BackupPolicy{Keep: 2}
+	if got := expired(all, policy); !slices.Equal(got, []string{"2"}) {
+		t.Errorf("the inherited policy deletes %v", got)
+	}
+	if got := expired(append(all, Snapshot{ID: "own", Time: time.Unix(9, 0)}), policy); len(got) != 4 {
+		t.Errorf("the volume's own policy deletes %v", got)
 	}
 }

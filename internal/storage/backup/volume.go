@@ -54,7 +54,12 @@ type Content struct {
 	SizeMiB uint64
 	// Sparse lets a full backup of a disk omit its zeros. Restoring that needs feature level 4.
 	Sparse bool
+	// Inherited, if not nil, replaces the volume's own policy. It deletes only backups that were made under such a policy.
+	Inherited *berthv1.BackupPolicy
 }
+
+// labelInherited marks a backup that was made under Content.Inherited.
+const labelInherited = "inherited"
 
 func (s Snapshot) backup() *berthv1.VolumeBackup {
 	size, _ := strconv.ParseUint(s.Labels[labelSize], 10, 64)
@@ -91,7 +96,10 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 	if err := labels.describeVolume(v.GetName(), c.SizeMiB, b.GetSettings()); err != nil {
 		return nil, err
 	}
-	policy, intact := v.GetSpec().GetBackup(), slices.DeleteFunc(slices.Clone(earlier), func(s Snapshot) bool { return s.Damaged })
+	if c.Inherited != nil {
+		labels[labelInherited] = "true"
+	}
+	policy, intact := cmp.Or(c.Inherited, v.GetSpec().GetBackup()), slices.DeleteFunc(slices.Clone(earlier), func(s Snapshot) bool { return s.Damaged })
 	switch {
 	case c.Tracked != nil:
 		b.Content, labels[labelContent] = contentDisk, contentDisk
@@ -128,7 +136,8 @@ func (l Labels) describeVolume(name string, sizeMiB uint64, settings *berthv1.Vo
 	return nil
 }
 
-// expired returns the IDs of the backups that a policy does not keep, and that no kept one needs.
+// expired returns the IDs of the backups that a policy does not keep, and that no kept one needs. The last of all is
+// the new backup.
 func expired(all []Snapshot, policy *berthv1.BackupPolicy) (ids []string) {
 	listed := slices.DeleteFunc(slices.Clone(all), Snapshot.deleted)
 	var times []time.Time
@@ -137,7 +146,7 @@ func expired(all []Snapshot, policy *berthv1.BackupPolicy) (ids []string) {
 	}
 	index, needed := linksOf(all), map[string]bool{}
 	for i, kept := range Kept(times, policy) {
-		if kept {
+		if kept || listed[i].Labels[labelInherited] == "" && all[len(all)-1].Labels[labelInherited] != "" {
 			for _, s := range index.chain(listed[i]) {
 				needed[s.ID] = true
 			}

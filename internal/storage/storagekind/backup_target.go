@@ -9,6 +9,27 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+const (
+	// DefaultTarget is the target of a backup block that names none.
+	DefaultTarget = "default"
+	// ProjectTarget, in a volume's backup block, stands for the target of the namespace's policy.
+	ProjectTarget = "project"
+)
+
+// OnlyOptsOut reports whether a backup block, which may be nil, has neither a schedule nor a target. It is valid in
+// a cluster without targets.
+func OnlyOptsOut(p *berthv1.BackupPolicy) bool {
+	return p != nil && p.GetSchedule() == "" && cmp.Or(p.GetTarget(), DefaultTarget) == DefaultTarget
+}
+
+// TargetRefs returns the target that a backup block, which may be nil, needs.
+func TargetRefs(p *berthv1.BackupPolicy) []resource.Ref {
+	if p == nil || OnlyOptsOut(p) {
+		return nil
+	}
+	return resource.RefsTo("backup_target", cmp.Or(p.GetTarget(), DefaultTarget))
+}
+
 // BackupTarget is the kind "backup_target".
 var BackupTarget = &resource.Kind[*berthv1.BackupTarget]{
 	Info: resource.Info{

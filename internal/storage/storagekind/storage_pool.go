@@ -34,6 +34,7 @@ var StoragePool = &resource.Kind[*berthv1.StoragePool]{
 			return cmp.Or(p.GetLocal().GetPath(), p.GetRbd().GetPool(), p.GetFilesystem().GetSource(), p.GetCsi().GetPlugin(), p.GetLvm().GetWwid(),
 				strconv.Itoa(len(p.GetLun().GetWwids()))+" LUNs")
 		}},
+		{Title: "default", Value: func(p *berthv1.StoragePool) string { return strconv.FormatBool(p.GetDefault()) }},
 	},
 }
 

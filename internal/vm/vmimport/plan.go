@@ -174,7 +174,7 @@ func (p *Plan) planDisks() {
 		}
 		disk := &berthv1.VMDisk{
 			Name: fmt.Sprintf("disk%d", i+1), SizeMib: bytesize.CeilMiB(d.Bytes), Bus: bus, BootOrder: min(d.Boot, maxBootOrder), Encrypted: p.settings.Encrypted,
-			Pool: cmp.Or(lookUp(p.settings.Datastores, d.Datastore), p.settings.Pool, "local"),
+			Pool: cmp.Or(lookUp(p.settings.Datastores, d.Datastore), p.settings.Pool),
 		}
 		if spec.Disks, controllers[d.Controller] = append(spec.Disks, disk), true; i == 0 {
 			disk.Name = vmkind.RootDisk

@@ -84,9 +84,7 @@ func vmRefs(vm *berthv1.VM) []resource.Ref {
 	if BuiltinVMSizes[vm.GetSize()] == nil {
 		refs = append(refs, resource.RefsTo("vm_size", vm.GetSize())...)
 	}
-	if vm.GetBackup() != nil {
-		refs = append(refs, resource.Ref{Kind: "backup_target", Name: cmp.Or(vm.GetBackup().GetTarget(), "default")})
-	}
+	refs = append(refs, storagekind.TargetRefs(vm.GetBackup())...)
 	for _, n := range vm.GetNetworks() {
 		for _, ref := range append(resource.RefsTo("network", n.GetName()), resource.RefsTo("security_group", n.GetSecurityGroups()...)...) {
 			if !slices.Contains(refs, ref) {

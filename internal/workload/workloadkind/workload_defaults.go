@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,7 +18,7 @@ const firstAssignedPort = 20000
 // WorkloadDefaults is the kind "workload_defaults".
 var WorkloadDefaults = &resource.Kind[*berthv1.WorkloadDefaults]{
 	Info: resource.Info{
-		Name: "workload_defaults", Description: "The network and the backup policy of the namespace's new workloads.",
+		Name: "workload_defaults", Description: "The network of the namespace's new workloads, and the backup policy of its data.",
 		Scope: resource.Namespaced, FixedName: "default", Since: 4, Read: "read", Write: "network",
 	},
 	Example: &berthv1.WorkloadDefaults{Network: "shop"},
@@ -25,17 +26,26 @@ var WorkloadDefaults = &resource.Kind[*berthv1.WorkloadDefaults]{
 		if d.GetNetwork() == "" && len(d.GetSecurityGroups()) > 0 {
 			return resource.Invalid("security_groups", "security_groups has no effect without network")
 		}
+		if keep := d.GetKeepDeletedVmBackups(); keep != nil && keep.AsDuration() < time.Hour {
+			return resource.Invalid("keep_deleted_vm_backups", "the retention is less than 1h").WithRemedy(`use a duration such as "720h", or omit it to keep the backups`)
+		}
 		return cmp.Or(resource.CheckOptionalName("network", d.GetNetwork()), resource.CheckNames("security_groups", 16, d.GetSecurityGroups()...),
 			resource.CheckOptionalName("backup.target", d.GetBackup().GetTarget()))
 	},
 	Needs: func(d *berthv1.WorkloadDefaults) []resource.Need {
 		if d.GetBackup() != nil {
 			return []resource.Need{{Capability: "storage", Field: "backup"}}
+		} else if d.GetKeepDeletedVmBackups() != nil {
+			return []resource.Need{{Capability: "storage", Field: "keep_deleted_vm_backups"}}
 		}
 		return nil
 	},
 	Refs: func(d *berthv1.WorkloadDefaults) []resource.Ref {
-		return slices.Concat(resource.RefsTo("network", d.GetNetwork()), resource.RefsTo("security_group", d.GetSecurityGroups()...), resource.RefsTo("backup_target", d.GetBackup().GetTarget()))
+		target := d.GetBackup().GetTarget()
+		if target == "default" && d.GetBackup().GetSchedule() == "" {
+			target = "" // an opt-out is valid without a target
+		}
+		return slices.Concat(resource.RefsTo("network", d.GetNetwork()), resource.RefsTo("security_group", d.GetSecurityGroups()...), resource.RefsTo("backup_target", target))
 	},
 	Columns: []resource.Column[*berthv1.WorkloadDefaults]{
 		{Title: "network", Value: (*berthv1.WorkloadDefaults).GetNetwork},
@@ -49,8 +59,8 @@ func DefaultsOf(get func(*berthv1.ResourceRef) *berthv1.Resource, namespace stri
 	return WorkloadDefaults.Spec(get(WorkloadDefaults.Ref(namespace, WorkloadDefaults.FixedName)))
 }
 
-// CompleteJob returns a job as it was sent, with the defaults of its namespace. A group or a volume that the stored
-// job has without a default keeps that state, so that new defaults restart nothing. d and stored may be nil. It does
+// CompleteJob returns a job as it was sent, on the default network of its namespace. A group that the stored
+// job has outside it stays there, so that new defaults restart nothing. d and stored may be nil. It does
 // not modify its arguments.
 func CompleteJob(d *berthv1.WorkloadDefaults, sent, stored *berthv1.Job) (_ *berthv1.Job, warnings []string) {
 	if d == nil || sent == nil {
@@ -73,7 +83,7 @@ func CompleteJob(d *berthv1.WorkloadDefaults, sent, stored *berthv1.Job) (_ *ber
 			JoinDefaultNetwork(d, g)
 		}
 		if d.GetBackup() != nil {
-			addBackups(d.GetBackup(), g, old, job.GetType() == berthv1.Job_service)
+			keepCopiedBackups(d.GetBackup(), g, old)
 		}
 	}
 	return job, warnings
@@ -109,20 +119,14 @@ func JoinDefaultNetwork(d *berthv1.WorkloadDefaults, g *berthv1.Group) {
 	}
 }
 
-// addBackups gives a policy to the VM of a service's group, or else to the group's per-instance volumes. old may be nil.
-func addBackups(policy *berthv1.BackupPolicy, g, old *berthv1.Group, service bool) {
-	hasDisks := g.HasPersistentDisks() || slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return len(t.VolumeDisks()) > 0 })
-	if hasDisks && g.MetalTask() == nil {
-		if g.GetBackup() == nil && service && (old == nil || old.GetBackup() != nil) {
-			g.Backup = proto.CloneOf(policy)
-		}
-		return
-	}
+// keepCopiedBackups keeps the copies of a policy that were stored in per-instance volumes before feature level 5,
+// because their removal would replace the group's allocations. old may be nil.
+func keepCopiedBackups(policy *berthv1.BackupPolicy, g, old *berthv1.Group) {
 	for _, v := range g.GetVolumes() {
-		without := func(o *berthv1.VolumeRequest) bool {
-			return o.GetName() == v.GetName() && o.GetPerInstance().GetBackup() == nil
+		copied := func(o *berthv1.VolumeRequest) bool {
+			return o.GetName() == v.GetName() && proto.Equal(o.GetPerInstance().GetBackup(), policy)
 		}
-		if spec := v.GetPerInstance(); spec != nil && spec.GetBackup() == nil && !slices.ContainsFunc(old.GetVolumes(), without) {
+		if spec := v.GetPerInstance(); spec != nil && spec.GetBackup() == nil && slices.ContainsFunc(old.GetVolumes(), copied) {
 			spec.Backup = proto.CloneOf(policy)
 		}
 	}

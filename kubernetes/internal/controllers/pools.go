@@ -17,10 +17,8 @@ import (
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/vm/vmkind"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/kubernetes/internal/nodepool"
 	"github.com/berthd/berth/kubernetes/internal/project"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -192,13 +190,7 @@ func (p *pools) create(ctx context.Context, pool string) error {
 	name, secret := p.Cluster.NewName(pool), strings.ToLower(rand.Text()[:16])
 	id := nodepool.TokenID(name)
 	vm := p.Cluster.VM(name, pool, p.Pools[pool], id+"."+secret)
-	defaults, err := p.API.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: workloadkind.WorkloadDefaults.Name, Name: "default"})
-	if err != nil && !problem.Is(err, problem.NotFound) {
-		return err
-	}
-	if policy := workloadkind.WorkloadDefaults.Spec(defaults).GetBackup(); policy != nil { // a worker is never restored, and its volumes have their own backups
-		vm.Backup = &berthv1.BackupPolicy{Target: policy.GetTarget()}
-	}
+	vm.Backup = &berthv1.BackupPolicy{} // a worker is never restored, and its volumes have their own backups
 	set := &berthv1.SetResourceRequest{Kind: vmkind.VM.Name, Name: name, Spec: resource.Encode(vm), Check: true}
 	secrets := p.kube.CoreV1().Secrets(metav1.NamespaceSystem)
 	token, err := secrets.Create(ctx, &corev1.Secret{

@@ -74,11 +74,11 @@ func volumeSpec(q *csi.CreateVolumeRequest) (spec *berthv1.VolumeSpec, err error
 	if q.GetVolumeContentSource() != nil || len(q.GetMutableParameters()) > 0 {
 		return nil, status.Error(codes.InvalidArgument, "data sources and attribute classes are not supported")
 	}
-	spec = &berthv1.VolumeSpec{Pool: "local", Content: "disk", Follow: true}
+	spec = &berthv1.VolumeSpec{Content: "disk", Follow: true}
 	for key, value := range q.GetParameters() {
 		switch key {
 		case "pool":
-			spec.Pool = cmp.Or(value, spec.GetPool())
+			spec.Pool = value
 		case "encrypted":
 			if spec.Encrypted, err = strconv.ParseBool(value); err != nil {
 				return nil, status.Errorf(codes.InvalidArgument, "the parameter encrypted is %q; use true or false", value)

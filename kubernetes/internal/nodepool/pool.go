@@ -2,6 +2,7 @@
 package nodepool
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
@@ -85,8 +86,8 @@ func TokenID(vm string) string { return vm[strings.LastIndexByte(vm, '-')+1:] }
 
 // Template returns a digest of everything that defines a pool's VMs. A worker with another one is replaced.
 func (c Cluster) Template(name string, p Pool) string {
-	p.Count = 0
-	data, _ := json.Marshal([]any{c, name, p}) // it has only strings and numbers
+	p.Count, c.StoragePool = 0, cmp.Or(c.StoragePool, "local") // the pack's earlier default, whose change must replace no worker
+	data, _ := json.Marshal([]any{c, name, p})                 // it has only strings and numbers
 	return fmt.Sprintf("%.6x", sha256.Sum256(data))
 }
 

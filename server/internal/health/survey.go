@@ -132,7 +132,7 @@ func findingsOf(problems []feature.Problem) (all []finding) {
 func problemOf(p feature.Problem) *berthv1.HealthProblem {
 	out := &berthv1.HealthProblem{
 		Severity: healthkind.Warning, Kind: p.Kind, Namespace: p.Namespace, Name: oneLine(p.Name), Check: oneLine(strings.ReplaceAll(p.Check, "/", ":")),
-		Cause: oneLine(p.Cause), NextStep: oneLine(p.NextStep), Group: oneLine(p.Group),
+		Cause: oneLine(p.Cause), NextStep: oneLine(p.NextStep), Group: oneLine(p.Group), SilencedBy: p.SilencedBy,
 	}
 	out.Id, out.Summary = strings.Join([]string{p.Kind, p.Namespace, out.GetName(), out.GetCheck()}, "/"), oneLine(subject(out)+" "+p.Summary)
 	if p.Critical {
@@ -157,7 +157,7 @@ func resolved(id, severity string) *berthv1.HealthProblem {
 
 // subject names a problem's object, such as "job shop/web".
 func subject(p *berthv1.HealthProblem) string {
-	return strings.TrimSpace(p.GetKind() + " " + strings.TrimPrefix(p.GetNamespace()+"/"+p.GetName(), "/"))
+	return strings.TrimSpace(p.GetKind() + " " + strings.Trim(p.GetNamespace()+"/"+p.GetName(), "/"))
 }
 
 // oneLine shortens users' text, makes it valid UTF-8, and replaces what terminals and headers would interpret.

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/internal/core/apply"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/backuprules"
 )
 
 // maxReplicas bounds the search for the backups of replicated members.
@@ -73,7 +74,7 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 			}
 			continue
 		}
-		backups, err := d.backupsFor(ctx, store, suffix, i, declared.GetBackup().GetTarget())
+		backups, err := d.backupsFor(ctx, store, suffix, i, declared.GetBackup())
 		b := selectBackup(backups, store.GetRestoreBackup(), used)
 		if b == nil {
 			return nil, errNoBackup(store, d.storeVolume(store.GetRestoreFrom(), suffix, i), err)
@@ -94,7 +95,7 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 		all = append(all, q)
 	}
 	if store.GetPartitioned() && len(all) > 0 {
-		if surplus, _ := d.backupsFor(ctx, store, suffix, count, declared.GetBackup().GetTarget()); len(surplus) > 0 {
+		if surplus, _ := d.backupsFor(ctx, store, suffix, count, declared.GetBackup()); len(surplus) > 0 {
 			d.report("warning", "", fmt.Sprintf("%s also has backups, which are not restored with %d members", surplus[0].GetVolume(), count))
 		}
 	}
@@ -102,9 +103,10 @@ func (d *deployment) planRestores(ctx context.Context, store *berthv1.PackStore)
 }
 
 // backupsFor lists the backups that the volume with an index can start from.
-func (d *deployment) backupsFor(ctx context.Context, store *berthv1.PackStore, suffix string, index uint32, target string) (all []*berthv1.VolumeBackup, _ error) {
+func (d *deployment) backupsFor(ctx context.Context, store *berthv1.PackStore, suffix string, index uint32, block *berthv1.BackupPolicy) (all []*berthv1.VolumeBackup, _ error) {
+	target := backuprules.In(d.cfg.Store.View()).Target(d.namespace, block)
 	for i := index; i < index+maxReplicas; i++ {
-		r, err := d.api.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Namespace: d.namespace, Name: d.storeVolume(store.GetRestoreFrom(), suffix, i), Target: cmp.Or(target, "default")})
+		r, err := d.api.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Namespace: d.namespace, Name: d.storeVolume(store.GetRestoreFrom(), suffix, i), Target: target})
 		if err != nil {
 			return nil, err
 		}

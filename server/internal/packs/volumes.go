@@ -175,7 +175,7 @@ func (d *deployment) checkBackupTargets() error {
 	for _, v := range declaredVolumes(d.namespace, d.result.Documents) {
 		target := cmp.Or(v.backup.GetTarget(), "default")
 		declared := slices.ContainsFunc(d.changes, func(c *apply.Change) bool { return c.Kind == storagekind.BackupTarget.Name && c.Name == target })
-		if v.backup == nil || v.block != nil || declared || d.q.GetOperation() == opStart || d.q.GetOperation() == opRollback {
+		if storagekind.TargetRefs(v.backup) == nil || target == storagekind.ProjectTarget || v.block != nil || declared || d.q.GetOperation() == opStart || d.q.GetOperation() == opRollback {
 			continue
 		}
 		if err := d.cfg.CheckBackupTarget(v.Namespace, target); err != nil {

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -71,7 +72,7 @@ func newStateVolume(view *state.View, job *berthv1.Job, g *berthv1.Group, t *ber
 		v := volumerules.Find(view, job.GetNamespace(), root.Grant(job.GetNamespace()).GetName())
 		like, source = v.GetSpec(), fmt.Sprintf("%.40s.state-%.8s", v.GetName(), v.GetState().GetId())
 	}
-	if like == nil || volumerules.PoolNamed(view, like.GetPool()).Spec.GetLun() != nil || !berthv1.ValidVolumeName(source+"-999") {
+	if like == nil || volumerules.PoolNamed(view, cmp.Or(like.GetPool(), volumerules.DefaultPool(view, job.GetNamespace()))).Spec.GetLun() != nil || !berthv1.ValidVolumeName(source+"-999") {
 		return nil
 	}
 	request := &berthv1.VolumeRequest{Name: label, Source: source, PerInstance: &berthv1.VolumeSpec{

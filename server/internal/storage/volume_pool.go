@@ -14,7 +14,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -72,7 +71,6 @@ func (s volumeService) createInPool(ctx context.Context, view *state.View, q *be
 			return nil, err
 		}
 	}
-	spec.Backup = cmp.Or(spec.GetBackup(), projectpolicy.Of(view, q.GetNamespace()).Template().GetBackup())
 	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }
 

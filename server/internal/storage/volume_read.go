@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/backuprules"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -99,8 +100,12 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 	if move := v.GetState().GetMove(); move != nil {
 		move.NodeName = view.Node(move.GetNodeId()).GetName()
 	}
-	if due := volumes.BackupDue(v); !due.IsZero() {
-		v.State.BackupDueTime = timestamppb.New(due)
+	if rules := backuprules.In(view); v.GetSpec() != nil && !volumerules.Deleted(v) {
+		policy := rules.Volume(v)
+		v.State.BackupPolicy, v.State.BackupOrigin = policy.Policy, policy.Origin
+		if due := rules.VolumeDue(v, policy); !due.IsZero() {
+			v.State.BackupDueTime = timestamppb.New(due)
+		}
 	}
 	if warning := volumerules.ContentWarning(view, v); warning != "" {
 		v.State.ContentWarning = warning

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -94,7 +95,7 @@ func errJobName(job *berthv1.Job) error {
 
 // checkDependencies runs the checks that need every resource that the VM refers to.
 func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d definition, job *berthv1.Job) error {
-	if policy := d.spec.GetBackup(); policy != nil && policy.GetTarget() != load(w.Stored).spec.GetBackup().GetTarget() {
+	if policy := d.spec.GetBackup(); !slices.Equal(storagekind.TargetRefs(policy), storagekind.TargetRefs(load(w.Stored).spec.GetBackup())) && storagekind.TargetRefs(policy) != nil {
 		if err := s.CheckBackupTarget(d.r.GetNamespace(), policy.GetTarget()); err != nil {
 			return atField("backup.target", err)
 		}

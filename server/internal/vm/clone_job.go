@@ -177,7 +177,7 @@ func (c creation) checkJobDisks(view *state.View, job *berthv1.Job) error {
 			continue
 		}
 		next := volumerules.New(namespace, volumerules.GrantOf(request, namespace, 0).GetName(), uuid.NewString(), spec, nil)
-		next.State.Pool = cmp.Or(spec.GetPool(), volumerules.LocalPool)
+		next.State.Pool = cmp.Or(spec.GetPool(), volumerules.DefaultPool(view, namespace))
 		if pool := volumerules.PoolNamed(view, next.GetState().GetPool()); pool.Local() {
 			source, _, _ := volumerules.CloneSource(view, namespace, spec)
 			next.NodeId = cmp.Or(source.GetNodeId(), definition{}.chooseHost(all, pool).GetId())

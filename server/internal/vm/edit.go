@@ -109,9 +109,6 @@ func editSpec(d definition, q *berthv1.EditVMRequest) (*berthv1.VM, error) {
 	spec.MachineVersion, spec.HardwareVersion = cmp.Or(q.GetMachineVersion(), spec.GetMachineVersion()), cmp.Or(q.GetHardwareVersion(), spec.GetHardwareVersion())
 	spec.Iso, spec.Power = *cmp.Or(q.Iso, &spec.Iso), *cmp.Or(q.Power, &spec.Power)
 	spec.Protected, spec.Backup = *cmp.Or(q.Protected, &spec.Protected), editBackup(spec.GetBackup(), q)
-	if policy := d.resolved.GetDefaultBackup(); policy != nil && q.GetBackup() != nil && spec.GetBackup() == nil {
-		spec.Backup = &berthv1.BackupPolicy{Target: policy.GetTarget()} // only a block replaces the default
-	}
 	if spec.PublicIp = *cmp.Or(q.PublicIp, &spec.PublicIp); !spec.GetPublicIp() {
 		spec.PublicAddress, spec.ExternalNetwork = "", ""
 	}

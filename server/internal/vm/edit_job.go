@@ -228,7 +228,7 @@ func (e *jobEdit) addDisks() error {
 			if name := volumerules.GrantOf(request, "", e.index).GetName(); volumerules.Find(e.view, e.job.GetNamespace(), name) != nil {
 				return problem.New(problem.Exists, "add_disks", "volume %q already exists", name).WithRemedy("attach or delete that volume, or choose another name")
 			}
-			if _, err := volumerules.UsablePool(e.view, e.job.GetNamespace(), cmp.Or(d.GetPool(), volumerules.LocalPool)); err != nil {
+			if _, err := volumerules.UsablePool(e.view, e.job.GetNamespace(), cmp.Or(d.GetPool(), volumerules.DefaultPool(e.view, e.job.GetNamespace()))); err != nil {
 				return aboutDisk(d.GetName(), err)
 			}
 			e.group.Volumes = append(e.group.Volumes, request)

@@ -97,16 +97,13 @@ func importSeed(view *state.View, namespace string, q *berthv1.ImportVMRequest) 
 	resolved := &berthv1.VMResolved{
 		Id: uuid.NewString(), Origin: q.GetOrigin(), Arch: q.GetArch(), Installed: true, CreatedStopped: q.GetStopped(), Isolated: q.GetRehearsal(),
 	}
-	if !q.GetRehearsal() {
-		resolved.DefaultBackup = defaults.GetBackup()
-	}
 	for _, n := range spec.GetNetworks() {
 		if n.GetName() == defaults.GetNetwork() && len(n.GetSecurityGroups()) == 0 {
 			n.SecurityGroups = defaults.GetSecurityGroups()
 		}
 	}
 	for _, d := range spec.GetDisks() {
-		pool := cmp.Or(d.GetPool(), spec.Disk(vmkind.RootDisk).GetPool(), volumerules.LocalPool)
+		pool := cmp.Or(d.GetPool(), spec.Disk(vmkind.RootDisk).GetPool(), volumerules.DefaultPool(view, namespace))
 		volume := &berthv1.VolumeSpec{Pool: pool, SizeMib: d.GetSizeMib(), Content: volumerules.Disk, Encrypted: d.GetEncrypted(), Follow: true}
 		resolved.Disks = append(resolved.Disks, &berthv1.VMOwnedDisk{Name: d.GetName(), Volume: volume, Upload: true})
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/backuprules"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/owned"
 )
@@ -47,10 +48,11 @@ type reader struct {
 	view *state.View
 	// floating has the addresses of floating IPs by namespace and target.
 	floating map[string]map[string]string
+	backups  *backuprules.Resolver
 }
 
 func (s *service) reader(view *state.View) *reader {
-	return &reader{s, view, map[string]map[string]string{}}
+	return &reader{s, view, map[string]map[string]string{}, backuprules.In(view)}
 }
 
 func (x *reader) ofResource(r *berthv1.Resource) *berthv1.VMInfo {
@@ -109,9 +111,11 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 	info := &berthv1.VMInfo{
 		Namespace: i.job.GetNamespace(), Name: i.name, Job: i.job.GetName(), Group: i.group.GetName(), Index: i.index, Task: i.task.GetName(),
 		Cpus:      cmp.Or(resources.GetCores(), uint32(number(block(config, "cpu"), "count")), (resources.GetCpuMilli()+999)/1000),
-		MemoryMib: resources.GetMemoryMib(), Os: cmp.Or(text(config, "os"), "linux"), Backup: i.group.GetBackup(), Protected: i.job.GetProtected(),
+		MemoryMib: resources.GetMemoryMib(), Os: cmp.Or(text(config, "os"), "linux"), Protected: i.job.GetProtected(),
 		Disks: x.disks(i),
 	}
+	backups := x.backups.Group(i.job, i.group)
+	info.Backup, info.BackupOrigin = backups.Policy, backups.Origin
 	if pages := resources.GetHugepages(); len(pages) > 0 {
 		info.MemoryMib = pages[0].GetCount() * pages[0].GetSizeKib() >> 10
 	}

@@ -91,11 +91,11 @@ func (x Replicas) Revive(ctx context.Context, namespace, name string, round *ber
 		}
 	}
 	// No backup target may keep the VM from starting.
-	policy := cmp.Or(seed.spec.GetBackup(), seed.resolved.GetDefaultBackup())
+	policy := seed.spec.GetBackup()
 	dropBackup := func(reason string) {
-		seed.spec.Backup, seed.resolved.DefaultBackup, warnings = nil, nil, append(warnings, "the VM has no backups here: "+reason)
+		seed.spec.Backup, warnings = nil, append(warnings, "the VM has only the namespace's backup policy here: "+reason)
 	}
-	if policy != nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
+	if storagekind.TargetRefs(policy) != nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
 		dropBackup("backup target " + policy.GetTarget() + " does not exist")
 	}
 	more, err := c.writeWithAddress(ctx, seed, dryRun)
@@ -138,7 +138,7 @@ func (x Replicas) Rehearse(ctx context.Context, namespace, name string, round *b
 	spec, resolved := round.GetVm(), round.GetResolved()
 	model := cmp.Or(cmp.Or(spec.GetNetworks()...).GetModel(), cmp.Or(spec.GetNats()...).GetModel())
 	spec.Networks, spec.Mounts, spec.Backup, resolved.DefaultNetwork, resolved.Isolated = nil, nil, nil, "", true
-	resolved.DefaultBackup, resolved.DefaultSecurityGroups = nil, nil
+	resolved.DefaultSecurityGroups = nil
 	if q.GetNetwork() != "" {
 		if err := checkIsolated(view, namespace, q.GetNetwork()); err != nil {
 			return nil, err

@@ -203,11 +203,10 @@ func (x resolver) size() error {
 	return nil
 }
 
+// backup drops the copy of a policy that an earlier release has stored, once the VM has its own or is created again.
 func (x resolver) backup() error {
-	if x.spec.GetBackup() != nil {
+	if x.spec.GetBackup() != nil || x.Stored == nil {
 		x.resolved.DefaultBackup = nil
-	} else if x.isNew() {
-		x.resolved.DefaultBackup = projectpolicy.Of(x.View, x.r.GetNamespace()).Template().GetBackup()
 	}
 	return nil
 }

@@ -143,7 +143,7 @@ func (x resolver) newVolume(d *berthv1.VMDisk, imageName string) (*berthv1.Volum
 	default:
 		return nil, problem.New(problem.Invalid, "size", "a new disk needs a size").WithRemedy(`set size, such as "10GiB", or volume`)
 	}
-	v.Pool = cmp.Or(v.GetPool(), x.resolved.Disk(vmkind.RootDisk).GetVolume().GetPool(), volumerules.LocalPool)
+	v.Pool = cmp.Or(v.GetPool(), x.resolved.Disk(vmkind.RootDisk).GetVolume().GetPool(), volumerules.DefaultPool(x.View, x.r.GetNamespace()))
 	return v, nil
 }
 

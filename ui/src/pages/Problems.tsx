@@ -16,6 +16,7 @@ const shown = 50;
 const pages: Record<string, ((p: Problem) => string) | undefined> = {
   job: (p) => jobUrl(p.namespace, p.name),
   machine: (p) => machineUrl(p.name),
+  namespace: () => "/backups",
   node: (p) => `/nodes?${new URLSearchParams({ from: p.name })}`,
   node_pool: () => "/nodes",
   pack: (p) => packUrl(p.namespace, p.name),

@@ -21,7 +21,8 @@ export function Setup() {
 function Steps() {
   const [nodes, pools, networks] = [useNames("node"), useNames("storage_pool"), useNames("external_network")];
   const [namespaces, images, vms] = [useNames("namespace"), useNames("image"), useNames("vm")];
-  if (!nodes || !pools || !networks || !namespaces || !images || !vms) return null;
+  const targets = useNames("backup_target");
+  if (!nodes || !pools || !targets || !networks || !namespaces || !images || !vms) return null;
   if (vms.length > 0) return null; // the list of jobs omits VMs too
   const steps: [title: string, done: boolean, text: ReactNode][] = [
     [
@@ -37,6 +38,15 @@ function Steps() {
       <>
         Volumes then survive the loss of a host. Run <code>berth storage enable</code> to use the hosts' empty disks, or{" "}
         <Link href={`${kindUrl("storage_pool")}/new`}>connect existing storage</Link>. Optional.
+      </>,
+    ],
+    [
+      "Turn on backups",
+      targets.length > 0,
+      <>
+        <Link href={`${kindUrl("backup_target")}/new`}>Add a backup target</Link>. Every project and the cluster itself
+        then get nightly backups. Keep the target's password, and the output of{" "}
+        <code>berth operator snapshot passphrase</code>, outside the cluster.
       </>,
     ],
     [

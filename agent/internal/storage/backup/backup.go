@@ -77,7 +77,7 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	b := &berthv1.Backup{
 		Id: newID(time.Now(), all), Machine: o.GetMachine(), Consistent: o.GetRequest().GetConsistent(), Driver: d.Info().Name, Job: o.GetJob(),
 		Group: t.Group, Task: t.Name, Resource: o.GetResource(),
-		VmId: k.scope.VM, ReportedVmId: k.scope.reported, Owner: k.scope.namespace(o.GetMachine()).GetOwner(),
+		VmId: k.scope.VM, ReportedVmId: k.scope.reported, Owner: k.scope.namespace(o.GetMachine()).GetOwner(), Inherited: o.GetInherited(),
 	}
 	dir, err := target.begin(ctx)
 	if err != nil {
@@ -101,7 +101,10 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	if err != nil {
 		return nil, err
 	}
-	b.Removed, err = target.expire(ctx, append(all, b), k.scope.mayExpire, policyOf(o))
+	mayExpire := func(old *berthv1.Backup) bool {
+		return k.scope.mayExpire(old) && (old.GetInherited() || !o.GetInherited())
+	}
+	b.Removed, err = target.expire(ctx, append(all, b), mayExpire, policyOf(o))
 	b.Job, b.Resource = nil, nil // the caller has them
 	return b, err
 }

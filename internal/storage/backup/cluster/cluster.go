@@ -57,6 +57,9 @@ const (
 type Store struct {
 	location string
 	r        *backup.Repository
+	// target and credentials are those of r.
+	target      *berthv1.BackupTarget
+	credentials map[string]string
 	// snapshots maps the IDs of listed backups to restic's.
 	snapshots map[string]string
 }
@@ -67,8 +70,24 @@ func Open(target *berthv1.BackupTarget, credentials map[string]string, passphras
 	items := map[string]string{}
 	maps.Copy(items, credentials)
 	items["password"] = passphrase
-	r, err := backup.Open(&berthv1.BackupTarget{Location: location + "/" + directory, Credentials: target.GetCredentials()}, items, repository, "")
-	return &Store{location: location, r: r}, err
+	own := &berthv1.BackupTarget{Location: location + "/" + directory, Credentials: target.GetCredentials()}
+	r, err := backup.Open(own, items, repository, "")
+	return &Store{location: location, r: r, target: own, credentials: items}, err
+}
+
+// ReplacePassphrase makes the Store's passphrase open the backups, if they still have an earlier one. The server
+// keys inside each backup keep the passphrase that they were saved with.
+func (s *Store) ReplacePassphrase(ctx context.Context, earlier string) error {
+	if _, err := s.List(ctx); !problem.Is(err, problem.Denied) {
+		return err
+	}
+	items := maps.Clone(s.credentials)
+	items["password"] = earlier
+	r, err := backup.Open(s.target, items, repository, "")
+	if err != nil {
+		return err
+	}
+	return r.ChangePassword(ctx, s.credentials["password"])
 }
 
 // List returns the backups of all clusters, oldest first.

@@ -41,7 +41,7 @@ var otherFields = map[string]translate.Alternative{
 	"runAsNonRoot":                 {Kind: translate.Info, Text: "the image's user is not checked; set user"},
 	"seLinuxOptions":               {Kind: translate.Info, Text: "containers have no SELinux labels"},
 	"priorityClassName":            {Kind: translate.Step, Text: "set priority in the job, from 1 to 100"},
-	"storageClassName":             {Kind: translate.Step, Text: `the volume is in the pool "local"; set pool to choose another`},
+	"storageClassName":             {Kind: translate.Step, Text: `the volume is in the default pool; set pool to choose another`},
 	"ingressClassName":             {Kind: translate.Info, Text: "a load_balancer serves the routes"},
 	"appProtocol":                  {Kind: translate.Info, Text: "services have no application protocol"},
 	"externalTrafficPolicy":        {Kind: translate.Differs, Text: "instances see the load balancer's address as the client's"},

@@ -86,6 +86,9 @@ type Config struct {
 	// an error if this host cannot run OVN.
 	OnDemandOVN func() error
 
+	// Development is set for the server of agent -dev.
+	Development bool
+
 	// Auth configures access control. The zero value disables it.
 	Auth AuthConfig
 

@@ -16,6 +16,11 @@ func (s operatorService) BackUpCluster(ctx context.Context, _ *berthv1.BackUpClu
 	return s.a.features.ClusterBackup.BackUp(ctx)
 }
 
+func (s operatorService) RevealClusterPassphrase(ctx context.Context, _ *berthv1.RevealClusterPassphraseRequest) (*berthv1.RevealClusterPassphraseResponse, error) {
+	passphrase, err := s.a.features.ClusterBackup.Reveal(ctx)
+	return &berthv1.RevealClusterPassphraseResponse{Passphrase: passphrase}, err
+}
+
 func (s operatorService) ListClusterBackups(ctx context.Context, _ *berthv1.ListClusterBackupsRequest) (*berthv1.ListClusterBackupsResponse, error) {
 	all, err := s.a.features.ClusterBackup.List(ctx)
 	return &berthv1.ListClusterBackupsResponse{Backups: all}, err

@@ -40,7 +40,7 @@ func (a *API) initFeatures(c Config) {
 		Cluster: a.cluster, History: c.History, Leader: c.Leader, OnDemandOVN: c.OnDemandOVN,
 		Health: feature.HealthSource{Find: a.findProblems},
 
-		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper},
+		ClusterBackup: clusterbackup.Config{SaveState: a.raft.Save, Keys: a.serverKeys, Images: c.ImageKeeper, Development: c.Development},
 	})
 	a.permissions = a.features.Permissions(corePermissions)
 	a.admission = a.features.Admission(coreAdmission()...)

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/security/ownership"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/security/spiffe"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -67,7 +68,8 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 	total := used.Quota()
 	total.DiskMib += volumerules.RetainedMiB(view, ns.GetName())
 	total.StorageMib = volumerules.NamespaceMiB(view, ns.GetName())
-	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: total}, nil
+	backup, _ := projectpolicy.Of(view, ns.GetName()).Backup()
+	return &berthv1.NamespaceUsage{Namespace: ns.GetName(), Quota: ns.EffectiveQuota(), Used: total, Backup: backup}, nil
 }
 
 func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamespaceRequest) (*berthv1.Namespace, error) {

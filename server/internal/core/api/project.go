@@ -37,13 +37,7 @@ func (s projectService) CreateProject(ctx context.Context, q *berthv1.CreateProj
 		return nil, err
 	}
 	stored, ovn := view.Namespace(name), s.a.features.OnDemandOVN
-	plan, err := project.NewPlan(project.Cluster{
-		View: view, StartsOVN: ovn.Check != nil && ovn.Check() == nil,
-		CheckBackupTarget: func(namespace, target string) error {
-			_, _, err := s.a.features.Storage.Volumes.Target(view, namespace, target)
-			return err
-		},
-	}, q)
+	plan, err := project.NewPlan(project.Cluster{View: view, StartsOVN: ovn.Check != nil && ovn.Check() == nil}, q)
 	if err != nil {
 		return nil, err
 	}

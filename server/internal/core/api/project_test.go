@@ -110,7 +110,7 @@ func TestCreateProjectConverges(t *testing.T) {
 	c.put("operator", "external_network/public", publicNetwork, 200, "")
 	c.addBackupTarget()
 	c.put("shop", "security_group/default", `"ingress": [{"ports": ["22/tcp"]}]`, 200, "")
-	step(`, "quota": {"memory_mib": 1024}`, "quota changed, network changed, gateway created, security_group unchanged, limits changed, backup created")
+	step(`, "quota": {"memory_mib": 1024}`, "quota changed, network changed, gateway created, security_group unchanged, limits changed, backup unchanged")
 	step("", "quota unchanged, network unchanged, gateway unchanged, security_group unchanged, limits unchanged, backup unchanged")
 	c.call("shop", "GET", "resources/security_group/default?namespace=shop", 200, "22/tcp")
 	c.call("shop", "GET", "namespaces/shop/usage", 200, `"cpu_milli":"64000"`)
@@ -213,7 +213,7 @@ func TestWorkloadsGetProjectDefaults(t *testing.T) {
 	}
 	const ports = `"network": {"ports": [{"name": "a", "static": 8080}, {"name": "b"}]}, "volumes": [{"name": "data", "per_instance": {"size_mib": 16}}], "stateful": {},`
 	g := check(c.submit("shop", "web", ports, 200, "not published on the node"))
-	if p := g.GetNetwork().GetPorts(); p[0].GetTo() != 8080 || p[1].GetTo() != 20000 || g.GetVolumes()[0].GetPerInstance().GetBackup().GetSchedule() == "" {
+	if p := g.GetNetwork().GetPorts(); p[0].GetTo() != 8080 || p[1].GetTo() != 20000 || g.GetVolumes()[0].GetPerInstance().GetBackup() != nil {
 		t.Errorf("got %v", g)
 	}
 	c.submit("shop", "web", ports, 200, `"unchanged":true`)
@@ -226,12 +226,14 @@ func TestWorkloadsGetProjectDefaults(t *testing.T) {
 	}
 	c.runVMJob("guest", 1)
 	for _, job := range []*berthv1.Job{c.view().Job("shop", "guest"), c.create("db", debianVM)} {
-		if g := check(job); g.GetBackup().GetSchedule() != "0 2 * * *" {
-			t.Errorf("%s has the backup policy %v", job.GetName(), g.GetBackup())
+		if g := check(job); g.GetBackup() != nil {
+			t.Errorf("%s has a copy of the backup policy: %v", job.GetName(), g.GetBackup())
 		}
+		c.call("shop", "GET", "vms/"+job.GetName()+"?namespace=shop", 200, "0 2 * * *")
 	}
-	c.edit("db", `"backup": {}`, 200, "")
-	c.until("the end of the backups", func() bool { return c.view().Job("shop", "db").GetGroups()[0].GetBackup().GetSchedule() == "" })
+	c.edit("db", `"backup": {"target": "default"}`, 200, "")
+	c.until("the opt-out", func() bool { return c.view().Job("shop", "db").GetGroups()[0].GetBackup() != nil })
+	c.call("shop", "GET", "vms/db?namespace=shop", 200, `"backup_origin":"own"`)
 	c.send("shop", "volumes", `"namespace": "shop", "name": "data", "spec": {"size_mib": 16}, "dry_run": true`, 200, "0 2 * * *")
 }
 

@@ -206,7 +206,8 @@ func (s resourceService) SetResource(ctx context.Context, q *berthv1.SetResource
 	}
 	stored := withColumns(kind, view.Resource(ref))
 	resp := &berthv1.SetResourceResponse{
-		Resource: stored, Previous: stored, Unchanged: stored != nil && proto.Equal(stored.GetSpec(), set.GetSpec()), Warnings: w.Warnings, Restarts: w.Restarts,
+		Resource: stored, Previous: stored, Warnings: w.Warnings, Restarts: w.Restarts,
+		Unchanged: stored != nil && !stored.GetProvisional() && proto.Equal(stored.GetSpec(), set.GetSpec()),
 	}
 	switch {
 	case resp.GetUnchanged():

@@ -54,6 +54,8 @@ type Problem struct {
 	// Settling marks a normal transition, or a value near a threshold. The problem is not shown, but
 	// if it has been announced, it is not resolved either.
 	Settling bool
+	// SilencedBy, if set, is why the problem is listed as silenced although no silence matches it.
+	SilencedBy string
 }
 
 // ResourceTimes is what the leader has seen of a resource in its term. A zero time is unknown.

@@ -58,7 +58,7 @@ func (a *applier) writeResource(cmd *berthv1.ResourceChanged) {
 	case *berthv1.ResourceChanged_Set:
 		next.Spec, next.References, next.Finalizers = change.Set.GetSpec(), change.Set.GetReferences(), change.Set.GetFinalizers()
 		next.Generation, next.SpecRevision, next.ByTenant = next.GetGeneration()+1, a.Revision(), change.Set.GetByTenant()
-		next.Resolved, next.ModifiedBy = change.Set.GetResolved(), change.Set.GetAuthor()
+		next.Resolved, next.ModifiedBy, next.Provisional = change.Set.GetResolved(), change.Set.GetAuthor(), change.Set.GetProvisional()
 		a.acceptSpec(next)
 	case *berthv1.ResourceChanged_Status:
 		next.Status = change.Status

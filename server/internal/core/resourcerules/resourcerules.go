@@ -35,6 +35,7 @@ func Check(s State, change *berthv1.ResourceChanged, planned []*berthv1.Resource
 	case stored == nil && change.GetSet() == nil:
 		return NotFound(ref)
 	case !change.GetCheck() || change.GetCheckRevision() == stored.GetSpecRevision():
+	case change.GetCheckRevision() == 0 && stored.GetProvisional() && change.GetSet() != nil && !change.GetSet().GetProvisional():
 	case change.GetCheckRevision() == 0:
 		return problem.New(problem.Conflict, "check_revision", "%s %q already exists (revision %d)", ref.GetKind(), ref.GetName(), stored.GetSpecRevision())
 	default:

@@ -61,7 +61,7 @@ func (c *Controller) Run(ctx context.Context) {
 func (c *Controller) Require(ctx context.Context, name, node string) (*berthv1.ClusterCheckStatus, error) {
 	ref := fleetkind.ClusterCheck.Ref("", name)
 	if c.Store.View().Resource(ref) == nil {
-		if _, err := c.Core.WriteResource(ctx, ref, &berthv1.ClusterCheck{Nodes: []string{node}}, new(uint64), nil); err != nil {
+		if _, err := c.Core.WriteResource(ctx, ref, &berthv1.ClusterCheck{Nodes: []string{node}, HostsOnly: true}, new(uint64), nil); err != nil {
 			return nil, err
 		}
 	}

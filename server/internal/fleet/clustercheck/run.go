@@ -78,7 +78,7 @@ func (t *run) run(ctx context.Context, spec *berthv1.ClusterCheck) {
 	t.report.setStep("testing live migration")
 	t.testMigration(ctx)
 	t.report.setStep("testing backups")
-	t.testBackups(ctx)
+	t.testBackups(ctx, spec.GetHostsOnly())
 }
 
 // each calls f concurrently for the items, until ctx is cancelled.

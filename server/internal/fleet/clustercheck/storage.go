@@ -81,7 +81,7 @@ func (t *run) probeVolume(ctx context.Context, n *berthv1.Node, v *berthv1.Volum
 }
 
 // testBackups tests each backup target from one host.
-func (t *run) testBackups(ctx context.Context) {
+func (t *run) testBackups(ctx context.Context, hostsOnly bool) {
 	if len(t.hosts) == 0 {
 		return
 	}
@@ -92,9 +92,19 @@ func (t *run) testBackups(ctx context.Context) {
 		case i < 0:
 			t.record(ctx, row, t.hosts[0], skipped("no host has passed the test of the pool %s", volumerules.LocalPool))
 		default:
-			t.record(ctx, row, t.hosts[i], t.testBackup(ctx, t.hosts[i], target.GetName()))
+			r := t.testBackup(ctx, t.hosts[i], target.GetName())
+			if hostsOnly && r.outcome != berthv1.CheckResult_ok && !t.worksFromPeer(ctx, target.GetName()) {
+				r = skipped("the target works from no host that was tried: %s", r.cause)
+			}
+			t.record(ctx, row, t.hosts[i], r)
 		}
 	}
+}
+
+// worksFromPeer reports whether a backup target works from a host that is not being checked, so that a failure is the
+// checked host's. Without that evidence, one broken target would fail the maintenance of every host.
+func (t *run) worksFromPeer(ctx context.Context, target string) bool {
+	return len(t.peers) > 0 && t.testBackup(ctx, t.peers[0], target).outcome == berthv1.CheckResult_ok
 }
 
 func (t *run) testBackup(ctx context.Context, n *berthv1.Node, target string) *result {

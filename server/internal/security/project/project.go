@@ -34,8 +34,6 @@ type Cluster struct {
 	View *state.View
 	// StartsOVN is set if tenant networks are enabled on first use.
 	StartsOVN bool
-	// CheckBackupTarget returns an error unless a namespace can use a backup target.
-	CheckBackupTarget func(namespace, name string) error
 }
 
 // Plan holds the writes that complete a project. It only adds: what exists keeps its settings.

@@ -1,11 +1,12 @@
 // Package projectpolicy resolves what governs a project, or any other namespace (docs/adr/0070).
 //
-// A policy has three parts. Each is the project's own setting, completed by the cluster's:
+// A policy has four parts. Each is the project's own setting, completed by the cluster's:
 //
 //	Part      Own                 The cluster's
 //	Quota     Namespace.quota     Namespace.default_quota, a share of the capacity
 //	Limits    limits              default_limits
 //	Template  workload_defaults   project_template, which package project copies once
+//	Backup    workload_defaults   project_template
 //
 // The API and the log keep those six names. Admission and controllers read a Policy instead, so that none can miss a
 // layer. The FSM and the planner apply the same two functions, Namespace.EffectiveQuota and securitykind.LimitsFor.
@@ -41,7 +42,7 @@ func (p Policy) Limits(tenant bool) *berthv1.Limits {
 	return securitykind.LimitsFor(p.view.Resource, p.namespace, tenant)
 }
 
-// Template returns the network and the backup policy of the namespace's new workloads, or nil.
+// Template returns the namespace's workload defaults, or nil.
 func (p Policy) Template() *berthv1.WorkloadDefaults {
 	return workloadkind.DefaultsOf(p.view.Resource, p.namespace)
 }

@@ -1,10 +1,9 @@
-// Package backup is the server's feature for the backups and exports of VMs, and their schedules.
+// Package backup is the server's feature for the backups and exports of VMs, and the schedules of all backups of data.
 package backup
 
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,11 +26,10 @@ type Service struct {
 	// RestoredSettings returns a VM with the settings that a restore gives it. It must be set before the service is used.
 	RestoredSettings func(context.Context, *volumerules.VM, *berthv1.Backup) (*volumerules.VM, error)
 
-	volumes   *volumes.Manager
-	images    *image.Service
-	cluster   *clusterbackup.Service
-	vmBackups vmBackups
-	latest    latestBackups
+	volumes *volumes.Manager
+	images  *image.Service
+	cluster *clusterbackup.Service
+	latest  latestBackups
 }
 
 // New returns the feature, and starts nothing.
@@ -46,30 +44,19 @@ func (a *Service) Feature() feature.Feature {
 
 		Permissions: permissions,
 		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterBackupServiceServer(r, backupService{a: a}) },
-		Loops:       map[string]func(context.Context){"vm-backups": a.RunBackups},
-		Kinds:       map[string]feature.KindRules{storagekind.BackupTarget.Name: {Admit: AdmitTarget, Resolve: warnOfSharedDisks}},
-		LeaderMetrics: func(_ *state.View, mayRead func(string) bool) []prometheus.Collector {
-			return []prometheus.Collector{a.vmBackups.collector(mayRead)}
+		Loops:       map[string]func(context.Context){"backups": a.RunBackups, "backup-expiry": a.runExpiry},
+		Kinds:       map[string]feature.KindRules{storagekind.BackupTarget.Name: {Admit: AdmitTarget, Resolve: a.warnAboutTarget}},
+		LeaderMetrics: func(view *state.View, mayRead func(string) bool) []prometheus.Collector {
+			return []prometheus.Collector{a.collector(view, mayRead)}
 		},
 	}
 }
 
 // Deadlines lists the scheduled backups. Only the leader knows those of VMs.
 func (a *Service) Deadlines(view *state.View) (all []upgradecheck.Deadline) {
-	for v := range volumerules.Live(view, "") {
-		if due := volumes.BackupDue(v); v.GetSpec() != nil && !due.IsZero() {
-			all = append(all, upgradecheck.Deadline{
-				Subject: "volume " + v.GetNamespace() + "/" + v.GetName(), Time: due,
-				Remedy: fmt.Sprintf("see berth volume status -n %s %s", v.GetNamespace(), v.GetName()),
-			})
-		}
-	}
-	for _, stored := range a.vmBackups.byJob.Range {
-		vms, _ := stored.(map[string]vmBackup)
-		for name, b := range vms {
-			if !b.due.IsZero() {
-				all = append(all, upgradecheck.Deadline{Subject: "VM " + name, Remedy: "the leader's log names the cause", Time: b.due})
-			}
+	for s := range a.inventory(view).all() {
+		if !s.due.IsZero() && !s.unknown {
+			all = append(all, upgradecheck.Deadline{Subject: s.kind + " " + s.namespace + "/" + s.name, Time: s.due, Remedy: "see " + s.status()})
 		}
 	}
 	slices.SortFunc(all, func(x, y upgradecheck.Deadline) int { return cmp.Compare(x.Subject, y.Subject) })

@@ -40,7 +40,7 @@ func (a *Service) DiskSpec(ctx context.Context, namespace string, spec *berthv1.
 	if err != nil {
 		return nil, err
 	}
-	spec.Pool, spec.Snapshot, spec.Backup = cmp.Or(spec.GetPool(), volumerules.LocalPool), nil, &berthv1.BackupPolicy{Target: spec.GetBackup().GetTarget()}
+	spec.Pool, spec.Snapshot, spec.Backup = cmp.Or(spec.GetPool(), volumerules.DefaultPool(a.Store.View(), namespace)), nil, &berthv1.BackupPolicy{Target: spec.GetBackup().GetTarget()}
 	return spec, nil
 }
 

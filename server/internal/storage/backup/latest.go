@@ -2,40 +2,73 @@ package backup
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
+const (
+	// listTimeout limits a listing, and how long due times wait for one. It is also the delay after a failed one.
+	listTimeout = 5 * time.Minute
+	// listingsPerTarget limits the concurrent listings, which all run on one node.
+	listingsPerTarget = 4
+)
+
 // latestBackups holds the outcome of each VM's last backup, on the leader. The targets are the durable record.
 // A new leader lists a namespace's backups when it is first asked about one of its VMs.
 type latestBackups struct {
-	mu   sync.Mutex
-	byVM map[string]latestBackup
-	// listAfter has the namespaces that have been listed. The time is zero unless the listing has failed.
-	listAfter map[string]time.Time
-	// wanted carries the namespaces to list.
-	wanted chan string
+	mu       sync.Mutex
+	byVM     map[string]latestBackup
+	listings map[repository]listing
+	// list starts a listing, and does not wait. It is nil on a follower.
+	list func(repository)
+}
+
+type repository struct{ namespace, target string }
+
+type listing struct {
+	// requested is the time of the first request.
+	requested time.Time
+	answered  bool
+	// retry is zero unless the last listing has failed.
+	retry time.Time
 }
 
 type latestBackup struct {
 	newest, attempt time.Time
 	fault           string
+	// stoppedAs is the result of powerOf if the newest backup is of the stopped VM.
+	stoppedAs string
 }
 
-// maxWanted limits the namespaces that wait to be listed. Others are requested again by the next call.
-const maxWanted = 256
+// powerOf returns a value that changes whenever an allocation's VM is started or stopped.
+func powerOf(alloc *berthv1.Alloc) string {
+	return fmt.Sprint(alloc.GetId(), "/", alloc.GetPower().GetSequence())
+}
 
 // Newest returns what the leader knows about the backups of an allocation's VM, or nil. It does no I/O.
 // After a change of leader, backups at targets appear within seconds of the first call.
 func (a *Service) Newest(alloc *berthv1.Alloc, task string) *berthv1.VMBackupStatus {
-	return a.latest.get(backupVMName(alloc, task), ownSince(a.Store.View().JobVersion(alloc.GetNamespace(), alloc.GetJob(), 1)))
+	view := a.Store.View()
+	for target := range view.Resources(storagekind.BackupTarget.Name, "") {
+		a.latest.awaits(alloc.GetNamespace(), target.GetName())
+	}
+	b := a.latest.get(backupVMName(alloc, task), ownSince(view.JobVersion(alloc.GetNamespace(), alloc.GetJob(), 1)))
+	switch {
+	case !b.newest.IsZero():
+		return &berthv1.VMBackupStatus{Time: timestamppb.New(b.newest), Error: b.fault}
+	case b.fault != "":
+		return &berthv1.VMBackupStatus{Error: b.fault}
+	}
+	return nil
 }
 
 // ownSince returns the time before which backups belong to a namesake, given a job's first version or nil.
@@ -47,94 +80,141 @@ func ownSince(first *berthv1.Job) time.Time {
 	return first.GetSubmitTime().AsTime()
 }
 
-func (l *latestBackups) get(vm string, since time.Time) *berthv1.VMBackupStatus {
+// awaits reports whether the first listing of a namespace's backups at a target is still worth waiting for. It
+// requests the listing if that is needed.
+func (l *latestBackups) awaits(namespace, target string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	namespace, _, _ := strings.Cut(vm, "/")
-	if after, listed := l.listAfter[namespace]; !listed || !after.IsZero() && time.Now().After(after) {
-		select {
-		case l.wanted <- namespace: // nil on a follower
-			l.listAfter[namespace] = time.Time{}
-		default:
-		}
+	if l.list == nil {
+		return true
 	}
-	b, status := l.byVM[vm], &berthv1.VMBackupStatus{}
-	if !b.newest.Before(since) {
-		status.Time = timestamppb.New(b.newest)
+	key := repository{namespace, target}
+	x, known := l.listings[key]
+	if !known {
+		x.requested = time.Now()
 	}
-	if !b.attempt.Before(since) {
-		status.Error = b.fault
+	if !known || !x.retry.IsZero() && time.Now().After(x.retry) {
+		x.retry = time.Time{}
+		l.listings[key] = x
+		l.list(key)
 	}
-	if status.GetTime() == nil && status.GetError() == "" {
-		return nil
-	}
-	return status
+	return !x.answered && time.Since(x.requested) < listTimeout
 }
 
-// note records a backup, a failed attempt, or both. taken is zero if there is no new backup, and attempt is
-// zero for a backup that a listing has found.
-func (l *latestBackups) note(vm string, taken, attempt time.Time, fault string) {
+// get returns what has happened to a VM's backups since a time.
+func (l *latestBackups) get(vm string, since time.Time) latestBackup {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := l.byVM[vm]
-	if taken.After(b.newest) {
-		b.newest = taken
+	if b.newest.Before(since) {
+		b.newest = time.Time{}
 	}
-	if !attempt.IsZero() {
-		b.attempt, b.fault = attempt, fault
+	if b.attempt.Before(since) {
+		b.fault = ""
 	}
+	return b
+}
+
+func (l *latestBackups) update(vm string, edit func(*latestBackup)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.byVM != nil { // nil on a follower
+		b := l.byVM[vm]
+		edit(&b)
 		l.byVM[vm] = b
 	}
 }
 
-// noteBackup records the outcome of an attempt. b is nil if it has failed.
-func (l *latestBackups) noteBackup(vm string, b *berthv1.Backup, err error) {
-	var taken time.Time
-	fault := ""
-	if b != nil {
-		taken = b.GetTime().AsTime()
-	}
-	if err != nil {
-		fault = problem.From(err).Reason
-	} else if omitted := b.GetOmittedDisks(); len(omitted) > 0 {
-		fault = "the backup omits these volumes: " + strings.Join(omitted, ", ")
-	}
-	l.note(vm, taken, time.Now(), fault)
+// noteBackup records the outcome of an attempt. created is nil if it has failed. began is from the leader's clock, so
+// that the schedule does not depend on the node's.
+func (l *latestBackups) noteBackup(vm string, alloc *berthv1.Alloc, began time.Time, created *berthv1.Backup, err error) {
+	l.update(vm, func(b *latestBackup) {
+		b.attempt, b.fault = time.Now(), ""
+		if err != nil {
+			b.fault = problem.From(err).Reason
+		} else if omitted := created.GetOmittedDisks(); len(omitted) > 0 {
+			b.fault = "the backup omits these volumes: " + strings.Join(omitted, ", ")
+		}
+		if created == nil {
+			return
+		}
+		if b.newest, b.stoppedAs = began, ""; alloc.Stopped() {
+			b.stoppedAs = powerOf(alloc)
+		}
+	})
 }
 
-// reset forgets everything. wanted is nil unless the server is the leader.
-func (l *latestBackups) reset(wanted chan string) {
+// noteListing records the result of a listing.
+func (l *latestBackups) noteListing(key repository, backups []*berthv1.StoredBackup, complete bool) {
+	for _, stored := range backups {
+		if stored.GetKind() != kindVM || stored.GetDamaged() {
+			continue
+		}
+		l.update(key.namespace+"/"+stored.GetName(), func(b *latestBackup) {
+			if taken := stored.GetCreateTime().AsTime(); taken.After(b.newest) {
+				b.newest = taken
+			}
+		})
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.byVM, l.listAfter, l.wanted = nil, map[string]time.Time{}, wanted; wanted != nil {
+	x := l.listings[key]
+	if x.answered = true; !complete {
+		x.retry = time.Now().Add(listTimeout)
+	}
+	l.listings[key] = x
+}
+
+// noteDeletion records that one VM has only the remaining backups at a target.
+func (l *latestBackups) noteDeletion(namespace string, deleted, remaining []*berthv1.StoredBackup) {
+	for _, gone := range deleted {
+		if gone.GetKind() != kindVM {
+			continue
+		}
+		l.update(namespace+"/"+gone.GetName(), func(b *latestBackup) {
+			b.newest = time.Time{}
+			for _, kept := range remaining {
+				if kept.GetName() == gone.GetName() && !kept.GetDamaged() {
+					b.newest = kept.GetCreateTime().AsTime()
+				}
+			}
+		})
+	}
+}
+
+// reset drops all records. list is nil unless the server is the leader.
+func (l *latestBackups) reset(list func(repository)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byVM, l.listings, l.list = nil, map[repository]listing{}, list; list != nil {
 		l.byVM = map[string]latestBackup{}
 	}
 }
 
-// runListings lists the backups of the namespaces that Newest asks for, until ctx is cancelled.
+// runListings performs the requested listings until ctx is cancelled. A hung target delays only its own.
 func (a *Service) runListings(ctx context.Context) {
-	wanted := make(chan string, maxWanted)
-	a.latest.reset(wanted)
-	defer a.latest.reset(nil)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case namespace := <-wanted:
-			limited, cancel := context.WithTimeout(ctx, backupRetry)
-			listed, err := a.volumes.Stored(limited, volumes.StoredQuery{Namespace: namespace, MayRead: func(string) bool { return true }})
-			cancel()
-			for _, b := range listed.GetBackups() {
-				if b.GetKind() == "vm" && !b.GetDamaged() {
-					a.latest.note(namespace+"/"+b.GetName(), b.GetCreateTime().AsTime(), time.Time{}, "")
-				}
+	var running sync.WaitGroup
+	var turns slots
+	a.latest.reset(func(key repository) {
+		running.Go(func() {
+			release, err := turns.acquire(ctx, key.target, listingsPerTarget)
+			if err != nil {
+				return
 			}
-			if err != nil || len(listed.GetWarnings()) > 0 {
-				a.latest.mu.Lock()
-				a.latest.listAfter[namespace] = time.Now().Add(backupRetry)
-				a.latest.mu.Unlock()
-			}
-		}
-	}
+			defer release()
+			backups, err := a.listRepository(ctx, key)
+			a.latest.noteListing(key, backups, err == nil)
+		})
+	})
+	<-ctx.Done()
+	a.latest.reset(nil)
+	running.Wait()
+}
+
+// listRepository returns a namespace's own backups at a target.
+func (a *Service) listRepository(ctx context.Context, key repository) ([]*berthv1.StoredBackup, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	listed, err := a.volumes.Stored(ctx, volumes.StoredQuery{Namespace: key.namespace, Target: key.target, MayRead: func(string) bool { return true }})
+	return listed.GetBackups(), err
 }

@@ -12,15 +12,15 @@ import (
 // A backup that is older than the job belongs to a namesake, unless a recovered vm resource owns the job.
 func TestBackupsOlderThanTheJob(t *testing.T) {
 	var l latestBackups
-	l.reset(make(chan string, 1))
-	l.note("shop/db", time.Now().Add(-time.Hour), time.Time{}, "")
+	l.reset(func(repository) {})
+	l.noteListing(repository{"shop", "default"}, []*berthv1.StoredBackup{{Kind: kindVM, Name: "db", CreateTime: timestamppb.New(time.Now().Add(-time.Hour))}}, true)
 	for owner, want := range map[string]bool{"": false, "vm/db": true} {
 		since := ownSince(&berthv1.Job{Name: "db", Owner: owner, SubmitTime: timestamppb.Now()})
-		if got := l.get("shop/db", since).GetTime() != nil; got != want {
+		if got := !l.get("shop/db", since).newest.IsZero(); got != want {
 			t.Errorf("owner %q: the backup counts: %t, want %t", owner, got, want)
 		}
-		if status := l.get("shop/other", since); status != nil {
-			t.Errorf("owner %q: a VM without backups has %v", owner, status)
+		if b := l.get("shop/other", since); b != (latestBackup{}) {
+			t.Errorf("owner %q: a VM without backups has %v", owner, b)
 		}
 	}
 }

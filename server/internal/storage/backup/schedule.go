@@ -4,204 +4,234 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/lib/controller"
-	"github.com/berthd/berth/jobspec/cron"
-	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/internal/lib/panics"
+	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/backuprules"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 const (
-	// backupPoll is how often a job with a backup schedule is checked for new VMs.
-	backupPoll = time.Minute
-	// backupRetry is the delay after a failed scheduled backup.
-	backupRetry   = 5 * time.Minute
-	backupTimeout = 24 * time.Hour
-	backupWorkers = 8
-	// stoppedInterval spaces the backups of a stopped VM, which read its volumes completely. It is less than a
-	// day, so that a daily schedule is unaffected.
-	stoppedInterval = 12 * time.Hour
+	// backupsPerNode limits the concurrent scheduled backups from one node to one target.
+	backupsPerNode = 2
+	// vmPoll is how often a job with a backup schedule is checked for new VMs.
+	vmPoll = time.Minute
+	// readyPoll is how often a backup that is due and cannot start is checked.
+	readyPoll = 5 * time.Second
+	// The delay after a failure doubles from firstRetry to lastRetry.
+	firstRetry, lastRetry = 2 * time.Second, 5 * time.Minute
 )
 
-// withTarget adds the access to a backup target to an order whose place names one.
-func (s backupService) withTarget(order *berthv1.StreamOrder) error {
-	ref := cmp.Or(order.GetListBackups(), order.GetVerifyBackup(), order.GetStageBackup(), order.GetCapture().GetBackup())
-	place := cmp.Or(ref.GetPlace(), order.GetBackup().GetRequest().GetPlace(), order.GetRestore().GetPlace())
-	name, ok := strings.CutPrefix(place, berthv1.TargetPlacePrefix)
-	if !ok {
-		return nil
-	}
-	namespace, _, ok := strings.Cut(cmp.Or(ref.GetMachine(), order.GetBackup().GetMachine(), order.GetRestore().GetMachine()), "/")
-	if !ok {
-		return problem.New(problem.Invalid, "machine", "a backup target needs the name of a VM").WithRemedy("specify namespace/job.group[0]/task")
-	}
-	var err error
-	order.BackupAccess, err = s.a.volumes.BackupAccess(s.a.Store.View(), namespace, name)
-	return err
+// scheduleKey names a volume, or a job for its VMs.
+type scheduleKey struct {
+	kind string
+	controller.Key
 }
 
-// vmBackups holds what the leader knows about the scheduled backups of VMs. The targets are the
-// durable record, and a new leader asks them.
-type vmBackups struct {
-	byJob sync.Map // controller.Key to map[string]vmBackup, by VM; a map is not changed once stored
+// scheduler starts the backups of volumes and VMs that are due. It never waits for one: each has its own goroutine,
+// and queues only behind those of the same node and target.
+type scheduler struct {
+	*Service
+	// node and backUp are Service.nodeOf and Service.backUpOnSchedule, except in tests.
+	node   func(*state.View, subject) (id string, ready bool)
+	backUp func(ctx context.Context, s subject, node string) error
+
+	controller controller.Controller[scheduleKey]
+	slots      slots
+	running    sync.WaitGroup
+	mu         sync.Mutex
+	// attempts has the last attempt of each subject, by subject.id.
+	attempts map[scheduleKey]map[string]attempt
 }
 
-type vmBackup struct {
-	// place and alloc are those of the last listing. A new allocation may run another VM.
-	place, alloc       string
-	newest, due, retry time.Time
-	// stopped is set if the newest backup is of the stopped VM, which has not run since.
-	stopped bool
+type attempt struct {
+	inFlight bool
+	// A change of the policy ends the delay.
+	policy *berthv1.BackupPolicy
+	delay  time.Duration
+	retry  time.Time
 }
 
-// next returns when the next backup is due.
-func (b vmBackup) next(schedule *cron.Schedule, alloc *berthv1.Alloc) time.Time {
-	if b.stopped {
-		return schedule.Next(b.newest.Add(stoppedInterval))
-	}
-	return schedule.Next(cmp.Or(b.newest, alloc.GetCreateTime().AsTime()))
-}
-
-func hasBackupSchedule(job *berthv1.Job) bool {
-	for _, g := range job.GetGroups() {
-		if g.GetBackup().GetSchedule() != "" {
-			return !job.GetStopped()
-		}
-	}
-	return false
-}
-
-// RunBackups creates the scheduled backups of VMs until ctx is cancelled. The leader runs it in each term.
+// RunBackups creates the scheduled backups until ctx is cancelled. The leader runs it in each term.
 func (a *Service) RunBackups(ctx context.Context) {
-	defer a.vmBackups.byJob.Clear()
 	var listings sync.WaitGroup
 	defer listings.Wait()
 	listings.Go(func() { a.runListings(ctx) })
-	add := func(job *berthv1.Job, add func(controller.Key)) {
-		if hasBackupSchedule(job) {
-			add(controller.Key{Namespace: job.GetNamespace(), Name: job.GetName()})
-		}
-	}
-	feed := controllers.Feed[controller.Key]{
-		Store: a.Store, Tables: []state.Table{state.TableJobs},
-		All: func(view *state.View, to func(controller.Key)) {
-			for job := range view.Jobs("", "") {
-				add(job, to)
-			}
-		},
-		Changed: func(c *state.Change, to func(controller.Key)) {
-			job, _ := c.Item().(*berthv1.Job)
-			add(job, to)
-		},
-	}
-	c := controller.Controller[controller.Key]{
-		Name: "vm-backups", Log: a.Log, Workers: backupWorkers,
-		Reconcile: backupService{a: a}.reconcileJob, Sources: []controller.Source[controller.Key]{feed.Run},
-	}
-	c.Run(ctx)
+	(&scheduler{Service: a, node: a.nodeOf, backUp: a.backUpOnSchedule}).run(ctx)
 }
 
-// reconcileJob backs up the running VMs of a job that are due, one after another.
-func (s backupService) reconcileJob(ctx context.Context, key controller.Key) (again time.Duration, err error) {
-	view := s.a.Store.View()
-	job := view.Job(key.Namespace, key.Name)
-	if !hasBackupSchedule(job) {
-		s.a.vmBackups.byJob.Delete(key)
-		return 0, nil
+func (s *scheduler) run(ctx context.Context) {
+	defer s.running.Wait()
+	feed := controllers.Feed[scheduleKey]{
+		Store: s.Store, Tables: []state.Table{state.TableVolumes, state.TableJobs, state.TableResources},
+		All: func(view *state.View, add func(scheduleKey)) { addNamespace(view, "", add) }, Changed: s.changed,
 	}
-	stored, _ := s.a.vmBackups.byJob.Load(key)
-	known, _ := stored.(map[string]vmBackup)
-	current, again := map[string]vmBackup{}, backupPoll
-	for alloc := range view.AllocsByJob(key.Namespace, key.Name) {
-		g := job.GroupNamed(alloc.GetGroup())
-		schedule, invalid := cron.Parse([]string{g.GetBackup().GetSchedule()}, "UTC")
-		if invalid != nil || !alloc.Wanted() || alloc.GetIncoming() || alloc.Terminal() {
+	s.attempts = map[scheduleKey]map[string]attempt{}
+	s.controller.Name, s.controller.Log, s.controller.Reconcile = "backups", s.Log, s.reconcile
+	s.controller.Sources = []controller.Source[scheduleKey]{feed.Run}
+	s.controller.Run(ctx)
+}
+
+func keyOf(kind, namespace, name string) scheduleKey {
+	return scheduleKey{kind, controller.Key{Namespace: namespace, Name: name}}
+}
+
+func hasVMs(job *berthv1.Job) bool {
+	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return len(backuprules.VMTasks(g)) > 0 })
+}
+
+// addNamespace adds the keys of a namespace, or of all if it is empty.
+func addNamespace(view *state.View, namespace string, add func(scheduleKey)) {
+	for v := range volumerules.Live(view, namespace) {
+		add(keyOf(kindVolume, v.GetNamespace(), v.GetName()))
+	}
+	for job := range view.Jobs(namespace, "") {
+		if hasVMs(job) {
+			add(keyOf(kindVM, job.GetNamespace(), job.GetName()))
+		}
+	}
+}
+
+func (s *scheduler) changed(c *state.Change, add func(scheduleKey)) {
+	switch item := cmp.Or(c.Item(), c.Before()).(type) {
+	case *berthv1.Volume:
+		add(keyOf(kindVolume, item.GetNamespace(), item.GetName()))
+	case *berthv1.Job:
+		before, _ := c.Before().(*berthv1.Job)
+		for _, job := range []*berthv1.Job{before, item} {
+			if hasVMs(job) {
+				addJob(job, add)
+			}
+		}
+	case *berthv1.Resource:
+		policies := []string{workloadkind.WorkloadDefaults.Name, securitykind.ProjectTemplate.Name, storagekind.BackupTarget.Name}
+		if slices.Contains(policies, item.GetKind()) && (item.GetSpecRevision() == c.Revision || c.Item() == nil) {
+			addNamespace(s.Store.View(), item.GetNamespace(), add)
+		}
+	}
+}
+
+// addJob adds a job's VMs and its per-instance volumes, which need backups of their own once their VM is gone.
+func addJob(job *berthv1.Job, add func(scheduleKey)) {
+	add(keyOf(kindVM, job.GetNamespace(), job.GetName()))
+	for _, g := range job.GetGroups() {
+		for _, request := range g.GetVolumes() {
+			for i := uint32(0); request.GetPerInstance() != nil && i < g.GetCount(); i++ {
+				add(keyOf(kindVolume, job.GetNamespace(), volumerules.GrantOf(request, job.GetNamespace(), i).GetName()))
+			}
+		}
+	}
+}
+
+// subjects returns the subjects of a key that have a schedule.
+func (s *scheduler) subjects(view *state.View, key scheduleKey) (all []subject) {
+	if key.kind == kindVM {
+		all = s.inventory(view).vms(view.Job(key.Namespace, key.Name))
+	} else if v := volumerules.Find(view, key.Namespace, key.Name); v != nil {
+		all = append(all, s.inventory(view).volume(v))
+	}
+	return slices.DeleteFunc(all, func(x subject) bool { return x.due.IsZero() })
+}
+
+// dueIn returns the time until a subject needs a backup. A volume's fault may mean that its newest backup is damaged.
+func dueIn(x subject) time.Duration {
+	if x.kind == kindVolume && x.fault != "" {
+		return 0
+	}
+	return time.Until(x.due)
+}
+
+// expectsVMs reports whether a key is a job whose future VMs would have a schedule.
+func expectsVMs(view *state.View, key scheduleKey) bool {
+	job, rules := view.Job(key.Namespace, key.Name), backuprules.In(view)
+	return key.kind == kindVM && !job.GetStopped() && slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return rules.Group(job, g).Scheduled() })
+}
+
+func (s *scheduler) reconcile(ctx context.Context, key scheduleKey) (again time.Duration, _ error) {
+	view := s.Store.View()
+	subjects := s.subjects(view, key)
+	if expectsVMs(view, key) {
+		again = vmPoll
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known, current := s.attempts[key], map[string]attempt{}
+	maps.Copy(current, known)
+	maps.DeleteFunc(current, func(_ string, a attempt) bool { return !a.inFlight })
+	for _, x := range subjects {
+		last := known[x.id]
+		if last.inFlight { // its end adds the key
 			continue
 		}
-		for _, t := range g.GetTasks() {
-			if name := backupVMName(alloc, t.GetName()); t.HasPersistentDisks() || len(t.VolumeDisks()) > 0 {
-				b, failure := s.reconcileVM(ctx, known[name], alloc, t.GetName(), placeOf("", g), schedule)
-				if failure != nil {
-					b.retry, err = time.Now().Add(backupRetry), errors.Join(err, problem.New(problem.KindOf(failure), "", "backing up %s: %w", name, failure))
-				}
-				if current[name] = b; time.Until(b.due) > 0 {
-					again = min(again, time.Until(b.due))
-				}
+		if !proto.Equal(last.policy, x.Policy) {
+			last = attempt{}
+		} else {
+			current[x.id] = last
+		}
+		wait := max(dueIn(x), time.Until(cmp.Or(last.retry, time.Now())))
+		if wait > 0 {
+			again = min(cmp.Or(again, wait), wait)
+		} else if node, ready := s.node(view, x); !ready {
+			again = min(cmp.Or(again, readyPoll), readyPoll)
+		} else {
+			current[x.id] = attempt{inFlight: true}
+			s.running.Go(func() { s.finish(key, x, last.delay, s.attempt(ctx, key, x, node)) })
+		}
+	}
+	if s.attempts[key] = current; len(current) == 0 {
+		delete(s.attempts, key)
+	}
+	return again, nil
+}
+
+// attempt waits for a turn on a node, and backs up a subject unless it has changed meanwhile.
+func (s *scheduler) attempt(ctx context.Context, key scheduleKey, queued subject, node string) (err error) {
+	release, err := s.slots.acquire(ctx, node+"/"+queued.Policy.GetTarget(), backupsPerNode)
+	if err != nil {
+		return nil // the term has ended
+	}
+	defer release()
+	panicked := panics.Catch(s.Log, panics.Controller, func() {
+		view := s.Store.View()
+		for _, x := range s.subjects(view, key) {
+			if x.id != queued.id || dueIn(x) > 0 || x.Policy.GetTarget() != queued.Policy.GetTarget() {
+				continue
 			}
-		}
-	}
-	s.a.vmBackups.byJob.Store(key, current)
-	return again, err
-}
-
-func (s backupService) reconcileVM(ctx context.Context, b vmBackup, alloc *berthv1.Alloc, task, place string, schedule *cron.Schedule) (vmBackup, error) {
-	ctx, cancel := context.WithTimeout(ctx, backupTimeout)
-	defer cancel()
-	b.stopped = b.stopped && alloc.Stopped()
-	canRun := alloc.GetStatus() == berthv1.Alloc_running && !time.Now().Before(b.retry)
-	var err error
-	if (b.place != place || b.alloc != alloc.GetId()) && canRun {
-		var listed *berthv1.ListBackupsResponse
-		if listed, err = s.ListBackups(ctx, &berthv1.BackupRef{AllocId: alloc.GetId(), Task: task, Place: place}); err == nil {
-			b = vmBackup{place: place, alloc: alloc.GetId()}
-		}
-		for _, backup := range listed.GetBackups() {
-			if !backup.GetOtherVm() && !backup.GetForeign() && backup.GetBroken() == "" {
-				b.newest = backup.GetTime().AsTime()
-			}
-		}
-	}
-	if b.due = b.next(schedule, alloc); err != nil || !canRun || b.due.IsZero() || time.Now().Before(b.due) {
-		return b, err
-	}
-	began := time.Now()
-	err = preferFrozen(ctx, func(frozen bool) error {
-		return s.backUp(ctx, &berthv1.BackupAllocRequest{AllocId: alloc.GetId(), Task: task, Consistent: frozen}, func(*berthv1.StreamFrame) error { return nil })
-	})
-	if err == nil {
-		b.newest, b.stopped = began, alloc.Stopped()
-		b.due = b.next(schedule, alloc)
-	}
-	return b, err
-}
-
-// preferFrozen backs up a frozen guest. The guest may have no agent, so a failure is followed by an attempt
-// without the freeze, unless the target has caused it.
-func preferFrozen(ctx context.Context, backUp func(frozen bool) error) error {
-	err := backUp(true)
-	if err == nil || ctx.Err() != nil || slices.Contains([]string{"target", "repository", "location", "credentials"}, problem.From(err).Field) {
-		return err
-	}
-	return backUp(false)
-}
-
-var (
-	vmBackupAge     = prometheus.NewDesc("berth_vm_backup_age_seconds", "Age of a VM's newest scheduled backup.", []string{"namespace", "vm"}, nil)
-	vmBackupOverdue = prometheus.NewDesc("berth_vm_backup_overdue_seconds", "Time since a VM's scheduled backup became due, or 0.", []string{"namespace", "vm"}, nil)
-)
-
-// collector returns the metrics of the VMs in the namespaces that mayRead accepts.
-func (v *vmBackups) collector(mayRead func(namespace string) bool) prometheus.Collector {
-	return prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
-		for _, stored := range v.byJob.Range {
-			vms, _ := stored.(map[string]vmBackup)
-			for name, b := range vms {
-				namespace, vm, _ := strings.Cut(name, "/")
-				if !b.newest.IsZero() && mayRead(namespace) {
-					ch <- prometheus.MustNewConstMetric(vmBackupAge, prometheus.GaugeValue, time.Since(b.newest).Seconds(), namespace, vm)
-				}
-				if !b.due.IsZero() && mayRead(namespace) {
-					ch <- prometheus.MustNewConstMetric(vmBackupOverdue, prometheus.GaugeValue, max(0, time.Since(b.due).Seconds()), namespace, vm)
-				}
+			if now, ready := s.node(view, x); ready && now == node {
+				err = s.backUp(ctx, x, node)
 			}
 		}
 	})
+	if err = cmp.Or(panicked, err); err != nil && ctx.Err() == nil {
+		s.Log.Warn("a scheduled backup has failed; retrying", "namespace", queued.namespace, queued.kind, queued.name, "error", err)
+	}
+	return err
+}
+
+// finish records the end of an attempt. delay is the one that has preceded it.
+func (s *scheduler) finish(key scheduleKey, x subject, delay time.Duration, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer s.controller.Add(key)
+	next := attempt{policy: x.Policy, retry: time.Now().Add(time.Second)} // a subject that stays due must not spin
+	if err != nil {
+		next.delay = min(max(2*delay, firstRetry), lastRetry)
+		next.retry = time.Now().Add(next.delay)
+	}
+	if errors.Is(err, errDrain) {
+		next.retry = time.Now().Add(drainWait)
+	}
+	s.attempts[key][x.id] = next
 }

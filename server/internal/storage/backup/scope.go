@@ -5,6 +5,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
@@ -42,4 +43,21 @@ func (s backupService) withScope(ctx context.Context, order *berthv1.StreamOrder
 	}
 	order.BackupScope = scope
 	return nil
+}
+
+// withTarget adds the access to a backup target to an order whose place names one.
+func (s backupService) withTarget(order *berthv1.StreamOrder) error {
+	ref := cmp.Or(order.GetListBackups(), order.GetVerifyBackup(), order.GetStageBackup(), order.GetCapture().GetBackup())
+	place := cmp.Or(ref.GetPlace(), order.GetBackup().GetRequest().GetPlace(), order.GetRestore().GetPlace())
+	name, ok := strings.CutPrefix(place, berthv1.TargetPlacePrefix)
+	if !ok {
+		return nil
+	}
+	namespace, _, ok := strings.Cut(cmp.Or(ref.GetMachine(), order.GetBackup().GetMachine(), order.GetRestore().GetMachine()), "/")
+	if !ok {
+		return problem.New(problem.Invalid, "machine", "a backup target needs the name of a VM").WithRemedy("specify namespace/job.group[0]/task")
+	}
+	var err error
+	order.BackupAccess, err = s.a.volumes.BackupAccess(s.a.Store.View(), namespace, name)
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -114,17 +115,18 @@ func (s backupService) backUp(ctx context.Context, q *berthv1.BackupAllocRequest
 	if err != nil {
 		return err
 	}
-	view, group := s.a.Store.View(), s.groupOf(alloc)
+	view, began := s.a.Store.View(), time.Now()
+	group, policy := s.groupOf(alloc), s.policyOf(alloc)
 	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job, Resource: ownerOf(view, job)}
 	if q.Place = placeOf(q.GetPlace(), group); q.GetPlace() == placeOf("", group) {
-		q.Keep, o.Policy = cmp.Or(q.GetKeep(), group.GetBackup().GetKeep()), group.GetBackup()
+		setRetention(o, policy, view.Node(alloc.GetNodeId()))
 	}
 	if o.Volumes, err = volumesOf(view, alloc, job.GroupNamed(alloc.GetGroup()), q.GetTask()); err != nil {
 		return err
 	}
 	created, err := s.orderBackup(ctx, alloc, o, onFrame)
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		s.a.latest.noteBackup(o.GetMachine(), created, err)
+		s.a.latest.noteBackup(o.GetMachine(), alloc, began, created, err)
 	}
 	return err
 }
@@ -152,11 +154,6 @@ func (s backupService) orderBackup(ctx context.Context, alloc *berthv1.Alloc, o 
 		return created.GetRetentionDeferred(), err
 	})
 	return created, s.noteOutcome(ctx, access, alloc.GetNamespace(), err)
-}
-
-// groupOf returns an allocation's group in the current version of its job, or nil.
-func (s backupService) groupOf(alloc *berthv1.Alloc) *berthv1.Group {
-	return s.a.Store.View().Job(alloc.GetNamespace(), alloc.GetJob()).GroupNamed(alloc.GetGroup())
 }
 
 // backupVMName returns the name of a VM's backups, which is the same for all its allocations.

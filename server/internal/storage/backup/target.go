@@ -12,8 +12,11 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// AdmitTarget refuses a backup target with an invalid verification schedule.
-func AdmitTarget(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
+// AdmitTarget refuses a backup target with a reserved name or an invalid verification schedule.
+func AdmitTarget(view *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) error {
+	if r.GetName() == storagekind.ProjectTarget && view.Resource(r.Ref()) == nil {
+		return problem.New(problem.Invalid, "name", "the name %q stands for the target of each project's policy", r.GetName()).WithRemedy("choose another name")
+	}
 	schedule := storagekind.BackupTarget.Spec(r).GetVerify()
 	if schedule == "" || schedule == "never" {
 		return nil
@@ -24,7 +27,8 @@ func AdmitTarget(_ *state.View, r *berthv1.Resource, _ []*berthv1.ResourceRef) e
 	return nil
 }
 
-func warnOfSharedDisks(_ context.Context, w *feature.Write) error {
+func (a *Service) warnAboutTarget(_ context.Context, w *feature.Write) error {
+	a.cluster.Announce(w)
 	if text := volumerules.SharedDisksWarning(w.View, w.Next); text != "" {
 		w.Warn("%s", text)
 	}

@@ -79,19 +79,24 @@ func TestOmittedDisks(t *testing.T) {
 func TestLatestBackups(t *testing.T) {
 	const vm = "shop/db.vm[0]/vm"
 	var l latestBackups
-	wanted, taken := make(chan string, 2), time.Now().Add(-time.Hour)
-	l.reset(wanted)
-	if first, again := l.get(vm, taken), l.get(vm, taken); first != nil || again != nil || len(wanted) != 1 {
-		t.Errorf("an unknown VM has a status, or its namespace was requested %d times", len(wanted))
+	requests, taken, key := 0, time.Now().Add(-time.Hour), repository{"shop", "default"}
+	l.reset(func(repository) { requests++ })
+	if first, again := l.awaits("shop", "default"), l.awaits("shop", "default"); !first || !again || requests != 1 {
+		t.Errorf("the backups count as listed, or were requested %d times", requests)
 	}
-	l.noteBackup(vm, &berthv1.Backup{Time: timestamppb.New(taken)}, nil)
-	l.note(vm, taken.Add(-time.Minute), time.Time{}, "") // a listing that began earlier
-	l.noteBackup(vm, nil, errors.New("no space"))
-	if s := l.get(vm, taken); !s.GetTime().AsTime().Equal(taken) || s.GetError() == "" {
-		t.Errorf("after a failure, the status is %v", s)
+	earlier := []*berthv1.StoredBackup{{Kind: kindVM, Name: "db.vm[0]/vm", CreateTime: timestamppb.New(taken.Add(-time.Minute))}}
+	l.noteBackup(vm, nil, taken, &berthv1.Backup{}, nil)
+	l.noteListing(key, earlier, true) // it began before that backup
+	l.noteBackup(vm, nil, time.Now(), nil, errors.New("no space"))
+	if b := l.get(vm, taken); !b.newest.Equal(taken) || b.fault == "" || l.awaits("shop", "default") {
+		t.Errorf("after a failure, the status is %v", b)
 	}
-	if s := l.get(vm, time.Now().Add(time.Minute)); s != nil {
-		t.Errorf("a later namesake has the status %v", s)
+	if b := l.get(vm, time.Now().Add(time.Minute)); !b.newest.IsZero() || b.fault != "" {
+		t.Errorf("a later namesake has the status %v", b)
+	}
+	l.noteDeletion("shop", earlier, nil)
+	if b := l.get(vm, time.Time{}); !b.newest.IsZero() {
+		t.Errorf("without backups, the status is %v", b)
 	}
 }
 

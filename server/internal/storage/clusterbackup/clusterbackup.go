@@ -4,9 +4,11 @@
 package clusterbackup
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/berthd/berth/internal/lib/bytesize"
@@ -33,6 +35,8 @@ type Config struct {
 	Keys func() ([]byte, error)
 	// Images is nil if the server has no data directory.
 	Images *imagestore.Keeper
+	// Development is set for the server of agent -dev.
+	Development bool
 }
 
 // Service is the feature.
@@ -47,6 +51,8 @@ type Service struct {
 	specRevision uint64
 	// failed is set while the last attempt to create a backup has failed, even one that was not due. busy guards it.
 	failed bool
+	// provisioning is held during provision.
+	provisioning sync.Mutex
 	// changed asks the controller to update the status.
 	changed chan struct{}
 }
@@ -59,7 +65,7 @@ func New(h *feature.Host, c Config) *Service {
 // Feature declares the feature.
 func (s *Service) Feature() feature.Feature {
 	return feature.Feature{
-		Health: health,
+		Health: feature.HealthSource{Find: s.findProblems},
 
 		Loops: map[string]func(context.Context){"cluster-backup": s.run},
 		Kinds: map[string]feature.KindRules{storagekind.ClusterBackup.Name: {Authorize: s.authorize}},
@@ -70,7 +76,16 @@ func (s *Service) run(ctx context.Context) {
 	kind := storagekind.ClusterBackup
 	c := controllers.ForKind[*berthv1.ClusterBackupPolicy]{Kind: kind, Name: kind.Controllers[0], Apply: s.apply}.Controller(s.Leader())
 	c.MaxBackoff = maxRetryDelay
-	c.Sources = append(c.Sources, func(ctx context.Context, add func(controller.Key)) {
+	reconcile := c.Reconcile
+	c.Reconcile = func(ctx context.Context, key controller.Key) (time.Duration, error) {
+		poll, err := s.provision(ctx)
+		if err != nil {
+			return 0, err
+		}
+		again, err := reconcile(ctx, key)
+		return min(cmp.Or(again, poll), cmp.Or(poll, again)), err
+	}
+	c.Sources = append(c.Sources, s.settingsSource(), func(ctx context.Context, add func(controller.Key)) {
 		for {
 			select {
 			case <-s.changed:
@@ -123,6 +138,8 @@ type target struct {
 	policy     *berthv1.ClusterBackupPolicy
 	spec       *berthv1.BackupTarget
 	passphrase string
+	// replaces is the generated passphrase, until a backup has been made with the admin's own.
+	replaces string
 }
 
 func (s *Service) open(view *state.View) (t *target, err error) {
@@ -132,16 +149,14 @@ func (s *Service) open(view *state.View) (t *target, err error) {
 			WithRemedy("declare one with berth apply, or save a file with berth operator snapshot save")
 	}
 	t = &target{policy: storagekind.ClusterBackup.Spec(r)}
-	t.spec = storagekind.BackupTarget.Spec(view.Resource(storagekind.BackupTarget.Ref("", t.policy.GetTarget())))
+	if t.spec = storagekind.BackupTarget.Spec(view.Resource(storagekind.BackupTarget.Ref("", t.policy.GetTarget()))); t.spec == nil {
+		return nil, problem.New(problem.NotFound, "target", "backup target %q was deleted", t.policy.GetTarget()).WithRemedy("declare a backup_target with berth apply")
+	}
 	ofTarget, err := s.items(view, t.spec.GetCredentials())
 	if err != nil {
 		return nil, err
 	}
-	own, err := s.items(view, storagekind.PassphraseOf(t.policy))
-	if err == nil {
-		t.passphrase, err = passphraseIn(storagekind.PassphraseOf(t.policy), own)
-	}
-	if err != nil {
+	if t.passphrase, t.replaces, err = s.passphrase(view, t.policy); err != nil {
 		return nil, err
 	}
 	if t.passphrase == strings.TrimRight(ofTarget["password"], "\r\n") {

@@ -5,15 +5,28 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/storage/storagekind"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
 // backupGrace is how long a scheduled backup may take.
 const backupGrace = 2 * time.Hour
 
-// health adds to the readiness of the resource, which shows a failed backup.
-var health = feature.HealthSource{Find: func(_ context.Context, r *feature.Report) {
+// findProblems adds to the readiness of the resource, which shows a failed backup.
+func (s *Service) findProblems(_ context.Context, r *feature.Report) {
 	res, status := storagekind.ClusterBackupOf(r.View)
+	if res == nil {
+		s.addMissing(r)
+		return
+	}
+	generated, _ := s.generated(r.View) // the backup fails with the same error
+	if generated[itemPassphrase] != "" && generated[itemRevealed] == "" && !hasOwnPassphrase(r.View, storagekind.ClusterBackup.Spec(res)) {
+		p := feature.About(res, "unsaved-passphrase", "has a passphrase that exists only inside the cluster", "its backups cannot be restored once the cluster is lost")
+		p.NextStep = "run berth operator snapshot passphrase as an admin, and keep the result outside the cluster"
+		r.Add(p)
+	}
 	if warning := storagekind.ClusterBackupWarning(res); warning != "" {
 		r.Add(feature.About(res, "passphrase", "has a readable passphrase", warning))
 	}
@@ -22,4 +35,37 @@ var health = feature.HealthSource{Find: func(_ context.Context, r *feature.Repor
 		p.Since = due.AsTime()
 		r.Add(p)
 	}
-}}
+}
+
+// addMissing reports a cluster without a cluster_backup resource, unless it is new and has nothing to lose.
+func (s *Service) addMissing(r *feature.Report) {
+	p := feature.Problem{Kind: "cluster", Check: "no-backup", Summary: "has no backup of its state, keys and images"}
+	switch hasTarget := projectpolicy.FirstTarget(r.View, "") != ""; {
+	case s.Disposable() || !hasTarget && !holdsData(r.View):
+		return
+	case !hasTarget:
+		p.Cause, p.NextStep = "there is no backup target", "declare a backup_target with berth apply (docs/workloads/backups.md)"
+	default:
+		p.Cause, p.NextStep = "there is no cluster_backup resource", "declare one with berth apply (docs/operate/disaster-recovery.md)"
+		p.Settling = s.awaitsTarget(r.View) && r.View.FeatureLevel() >= provisionLevel
+	}
+	r.Add(p)
+}
+
+// holdsData reports whether the state has more than what the files of stateless jobs would restore.
+func holdsData(view *state.View) bool {
+	for range view.Volumes("") {
+		return true
+	}
+	for ns := range view.Namespaces() {
+		if ns.GetTemplate() != "" {
+			return true
+		}
+		for v := range view.Variables(ns.GetName(), "") {
+			if !berthv1.IsGeneratedVariable(v.GetName()) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -72,7 +72,16 @@ func (s *Service) sync(ctx context.Context, force bool) (*berthv1.ClusterBackupS
 			s.status = &berthv1.ClusterBackupStatus{Location: t.spec.GetLocation()}
 		}
 	}
-	if err := s.advance(ctx, view, t, s.status, force); err != nil {
+	if t.replaces != "" {
+		err = t.ReplacePassphrase(ctx, t.replaces)
+	}
+	if err == nil {
+		err = s.advance(ctx, view, t, s.status, force || t.replaces != "")
+	}
+	if err == nil && t.replaces != "" {
+		err = s.setGenerated(ctx, view, nil)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return proto.CloneOf(s.status), nil

@@ -60,7 +60,7 @@ func lacking(view *state.View, namespace string, round *berthv1.ReplicationRound
 			warnings = append(warnings, fmt.Sprintf("a failover needs the %s %.64q at this site", ref.Kind, ref.Name))
 		}
 	}
-	if policy := cmp.Or(round.GetVm().GetBackup(), round.GetResolved().GetDefaultBackup()); policy != nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
+	if policy := round.GetVm().GetBackup(); storagekind.TargetRefs(policy) != nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil {
 		warnings = append(warnings, fmt.Sprintf("without the backup target %.64q at this site, the VM loses its backup policy when it moves", policy.GetTarget()))
 	}
 	for _, m := range round.GetVm().GetMounts() {

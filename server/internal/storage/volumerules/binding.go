@@ -111,7 +111,7 @@ func (b *Binding) create(template *berthv1.VolumeSpec) error {
 				WithRemedy("restore a backup of it instead")
 		}
 	}
-	b.spec.Pool = cmp.Or(b.spec.GetPool(), LocalPool)
+	b.spec.Pool = cmp.Or(b.spec.GetPool(), DefaultPool(b.s, namespace))
 	b.Grant.Pool = b.spec.GetPool()
 	pool, err := UsablePool(b.s, namespace, b.spec.GetPool())
 	if err = cmp.Or(err, checkQuota(b.s, namespace, b.spec.GetSizeMib())); err != nil {

@@ -30,6 +30,20 @@ func PoolNamed(s State, name string) Pool {
 	return Pool{name, storagekind.StoragePool.Spec(s.Resource(storagekind.StoragePool.Ref("", name)))}
 }
 
+// DefaultPool returns the pool of a namespace's new volumes that name none.
+func DefaultPool(s State, namespace string) string {
+	var newest *berthv1.Resource
+	for r := range s.Resources(storagekind.StoragePool.Name, "") {
+		if !r.GetSpec().GetFields()["default"].GetBoolValue() || r.GetCreateRevision() < newest.GetCreateRevision() {
+			continue
+		}
+		if _, err := UsablePool(s, namespace, r.GetName()); err == nil {
+			newest = r
+		}
+	}
+	return cmp.Or(newest.GetName(), LocalPool)
+}
+
 // UsablePool returns a pool in which a namespace may create volumes.
 func UsablePool(s State, namespace, name string) (Pool, error) {
 	p, r := PoolNamed(s, name), s.Resource(storagekind.StoragePool.Ref("", name))

@@ -37,6 +37,7 @@ type State interface {
 	AllocRowsByNode(nodeID string) iter.Seq[*state.AllocRow]
 	JobVersion(namespace, name string, version uint64) *berthv1.Job
 	Resource(ref *berthv1.ResourceRef) *berthv1.Resource
+	Resources(kind, namespace string) iter.Seq[*berthv1.Resource]
 	Volumes(namespace string) iter.Seq[*berthv1.Volume]
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
 	ProvisionedMiB(pool, nodeID string) uint64

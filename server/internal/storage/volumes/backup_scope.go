@@ -121,7 +121,7 @@ func withAccess(order *berthv1.VolumeOrder, access *berthv1.BackupAccess) *berth
 func targetNodes(view *state.View, target, preferred string) []*berthv1.Node {
 	rank := map[string]int{}
 	for v := range view.Volumes("") {
-		if v.GetState().GetLastBackup() != nil && targetOf(v.GetSpec()) == target {
+		if target != "" && lastTarget(view, v) == target {
 			rank[v.GetNodeId()] = -1
 		}
 	}

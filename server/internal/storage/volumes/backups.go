@@ -4,29 +4,34 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/backuprules"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-const defaultTarget = "default"
+const (
+	defaultTarget = storagekind.DefaultTarget
+	// backupTargetLevel is the feature level from which a volume's record names the target of its last backup.
+	backupTargetLevel = 5
+)
 
-func targetOf(spec *berthv1.VolumeSpec) string {
-	return cmp.Or(spec.GetBackup().GetTarget(), defaultTarget)
+// targetOf returns the target of the next backup of a volume with a spec, which may be nil.
+func targetOf(view *state.View, namespace string, spec *berthv1.VolumeSpec) string {
+	return backuprules.In(view).Target(namespace, spec.GetBackup())
 }
 
-// BackupDue returns when a volume's next scheduled backup is due, or the zero time.
-func BackupDue(v *berthv1.Volume) time.Time {
-	if volumerules.Deleted(v) || v.GetState().GetStandby() {
-		return time.Time{}
+// lastTarget returns the target of a volume's last backup, or "" if it has none.
+func lastTarget(view *state.View, v *berthv1.Volume) string {
+	if last := v.GetState().GetLastBackup(); last == nil || last.GetTarget() != "" {
+		return last.GetTarget()
 	}
-	return nextRun(v.GetSpec().GetBackup().GetSchedule(), cmp.Or(v.GetState().GetLastBackup().GetCreateTime(), v.GetCreateTime()))
+	return targetOf(view, v.GetNamespace(), v.GetSpec())
 }
 
 // Backup backs up a volume to a target, or to its own if target is empty. An interrupted backup adds no
@@ -43,15 +48,19 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup, Sparse: true}, timestamppb.Now()
-	target = cmp.Or(target, targetOf(v.GetSpec()))
+	target = cmp.Or(target, targetOf(view, v.GetNamespace(), v.GetSpec()))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = m.noteOutcome(ctx, target, err) }()
 	subject := copyOf(v, nil)
-	if target != targetOf(v.GetSpec()) {
+	policy, atOwnTarget := backuprules.In(view).Volume(v), target == targetOf(view, v.GetNamespace(), v.GetSpec())
+	if !atOwnTarget || policy.Inherited || policy.Uncovered() {
 		subject.Spec.Backup = nil // the policy's retention applies only to its own target
+	}
+	if atOwnTarget && policy.Inherited && policy.Scheduled() {
+		order.InheritedPolicy = policy.Policy
 	}
 	node, err := nodeFor(view, subject)
 	if err == nil {
@@ -80,10 +89,13 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	return backup, m.set(ctx, v, func(next *berthv1.Volume) {
-		if target == targetOf(next.GetSpec()) {
+		if target == targetOf(m.cfg.Store.View(), next.GetNamespace(), next.GetSpec()) {
 			next.State.BackupError, next.State.LastBackup = "", &berthv1.VolumeBackup{
 				// The schedule must not depend on the node's clock.
 				Id: backup.GetId(), Volume: v.GetName(), CreateTime: began, SizeMib: backup.GetSizeMib(), Content: backup.GetContent(), UploadedBytes: backup.GetUploadedBytes(),
+			}
+			if view.FeatureLevel() >= backupTargetLevel {
+				next.State.LastBackup.Target = target
 			}
 		}
 	})
@@ -96,28 +108,17 @@ func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {
 	return result.GetBackups()[0], nil
 }
 
-// reconcileBackups creates a volume's scheduled backup when it is due.
-func (m *Manager) reconcileBackups(ctx context.Context, key controller.Key) (time.Duration, error) {
-	v := volumerules.Find(m.cfg.Store.View(), key.Namespace, key.Name)
-	due := BackupDue(v)
-	if due.IsZero() || v.GetStatus() != berthv1.Volume_ready {
-		return 0, nil
-	}
-	if v.GetState().GetBackupError() != "" { // its newest backup may be damaged
-		due = time.Now()
-	}
-	if wait := max(time.Until(due), m.backoff(v, stepBackup)); wait > 0 {
-		return wait, nil
-	}
-	if _, running := m.backingUp.Load(v.GetState().GetId()); running || volumerules.Lags(m.cfg.Store.View(), v) {
-		return recheck, nil
-	}
-	attempt, cancel := context.WithTimeout(ctx, orderTimeout)
-	defer cancel()
-	if _, err := m.Backup(attempt, v, ""); m.note(v, stepBackup, err) != nil {
-		return m.backoff(v, stepBackup), m.set(ctx, v, func(next *berthv1.Volume) { next.State.BackupError = reasonOf(err) })
-	}
-	return 0, nil
+// BackupNode returns the node that would back up a volume, or "" if none can. ready is false while the volume is
+// changing, or is already being backed up.
+func (m *Manager) BackupNode(view *state.View, v *berthv1.Volume) (id string, ready bool) {
+	_, running := m.backingUp.Load(v.GetState().GetId())
+	id, _ = nodeFor(view, v) // Backup returns the error
+	return id, !running && v.GetStatus() == berthv1.Volume_ready && !volumerules.Lags(view, v)
+}
+
+// NoteBackupError shows the failure of a scheduled backup in a volume's status.
+func (m *Manager) NoteBackupError(ctx context.Context, v *berthv1.Volume, failure error) {
+	_ = m.set(ctx, v, func(next *berthv1.Volume) { next.State.BackupError = reasonOf(failure) }) // the backup is still due
 }
 
 // Backups lists a namespace's backups of the volumes that have or have had a name, oldest first.
@@ -155,7 +156,9 @@ func selectToVerify(all []*berthv1.VolumeBackup, name, id string, current *berth
 
 // TargetFor returns target, or if that is empty, the backup target of a volume that need not exist.
 func (m *Manager) TargetFor(namespace, name, target string) string {
-	return cmp.Or(target, targetOf(lastNamed(m.cfg.Store.View(), namespace, name).GetSpec()))
+	view := m.cfg.Store.View()
+	v := lastNamed(view, namespace, name)
+	return cmp.Or(target, lastTarget(view, v), targetOf(view, namespace, v.GetSpec()))
 }
 
 // lastNamed returns the volume that has a name, or else the last one in the recycle bin that had it, or nil.

@@ -39,12 +39,19 @@ func TestSelectBackup(t *testing.T) {
 
 func TestWithSettings(t *testing.T) {
 	recorded := &berthv1.VolumeSpec{Pool: "fast", SizeMib: 64, Iops: 10, Backup: &berthv1.BackupPolicy{Target: "old", Schedule: "@daily", Keep: 30}}
-	got := withSettings(&berthv1.VolumeSpec{Pool: "slow"}, recorded, "offsite")
+	got := withSettings(&berthv1.VolumeSpec{Pool: "slow"}, recorded, "offsite", nil)
 	if want := (&berthv1.VolumeSpec{Pool: "slow", Iops: 10, Backup: &berthv1.BackupPolicy{Target: "offsite", Schedule: "@daily", Keep: 30}}); !proto.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	if got := withSettings(&berthv1.VolumeSpec{}, &berthv1.VolumeSpec{}, defaultTarget); got.GetBackup() != nil {
+	if got := withSettings(&berthv1.VolumeSpec{}, &berthv1.VolumeSpec{}, defaultTarget, nil); got.GetBackup() != nil {
 		t.Errorf("a volume without a backup block got %v", got.GetBackup())
+	}
+	project := &berthv1.BackupPolicy{Target: "main", Schedule: "@daily", Keep: 7}
+	for target, want := range map[string]*berthv1.BackupPolicy{"main": nil, "offsite": {Target: "offsite", Schedule: "@daily", Keep: 7}} {
+		request := &berthv1.VolumeSpec{Backup: &berthv1.BackupPolicy{Target: target}}
+		if got := withSettings(request, &berthv1.VolumeSpec{}, target, project).GetBackup(); !proto.Equal(got, want) {
+			t.Errorf("a restore from %s into a project has the block %v, want %v", target, got, want)
+		}
 	}
 }
 

@@ -125,7 +125,11 @@ func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *ber
 		}
 		least = bytesize.CeilMiB(cmp.Or(image.GetVirtualSize(), image.GetSize()))
 	}
-	switch spec.Pool, spec.SizeMib = cmp.Or(spec.GetPool(), volumerules.LocalPool), cmp.Or(spec.GetSizeMib(), least); {
+	pool := volumerules.DefaultPool(view, namespace)
+	if node != nil && !volumerules.PoolNamed(view, pool).Local() {
+		pool = volumerules.LocalPool // the caller has asked for a node's own disk
+	}
+	switch spec.Pool, spec.SizeMib = cmp.Or(spec.GetPool(), pool), cmp.Or(spec.GetSizeMib(), least); {
 	case spec.GetSizeMib() == 0:
 		return nil, problem.New(problem.Invalid, "size", "a volume in a pool needs a size").WithRemedy("give a size, such as 10GiB")
 	case spec.GetSizeMib() < least:
@@ -135,8 +139,8 @@ func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *ber
 }
 
 func (m *Manager) checkTarget(view *state.View, namespace string, spec *berthv1.VolumeSpec) (err error) {
-	if spec.GetBackup() != nil {
-		_, _, err = m.Target(view, namespace, targetOf(spec))
+	if block := spec.GetBackup(); storagekind.TargetRefs(block) != nil && block.GetTarget() != storagekind.ProjectTarget {
+		_, _, err = m.Target(view, namespace, targetOf(view, namespace, spec))
 	}
 	return err
 }

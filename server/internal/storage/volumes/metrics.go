@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/berthd/berth/server/internal/storage/backuprules"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -52,6 +53,7 @@ func (m *Manager) Collector(mayRead func(namespace string) bool) prometheus.Coll
 			gauge(poolHealthy, healthy, labels[:]...)
 			gauge(poolUnknown, float64(len(e.GetUnknownIds())), labels[:]...)
 		}
+		rules := backuprules.In(view)
 		for v := range volumerules.Live(view, "") {
 			if v.GetSpec() == nil || !mayRead(v.GetNamespace()) {
 				continue
@@ -69,7 +71,7 @@ func (m *Manager) Collector(mayRead func(namespace string) bool) prometheus.Coll
 			if last := x.GetLastBackup(); last != nil {
 				gauge(backupAge, time.Since(last.GetCreateTime().AsTime()).Seconds(), labels...)
 			}
-			if due := BackupDue(v); !due.IsZero() {
+			if due := rules.VolumeDue(v, rules.Volume(v)); !due.IsZero() {
 				gauge(backupOverdue, max(time.Since(due).Seconds(), 0), labels...)
 			}
 		}

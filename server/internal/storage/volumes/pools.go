@@ -46,7 +46,7 @@ func (m *Manager) OpenPools(name string, mayRead func(namespace string) bool) (a
 			continue
 		}
 		if len(all) == 0 || all[len(all)-1].GetName() != e.GetName() {
-			all = append(all, &berthv1.PoolUsage{Name: e.GetName(), Type: e.GetType()})
+			all = append(all, &berthv1.PoolUsage{Name: e.GetName(), Type: e.GetType(), Default: e.GetDefault()})
 		}
 		all[len(all)-1].Nodes += e.GetNodes()
 	}
@@ -80,7 +80,7 @@ func (m *Manager) surveyPool(view *state.View, pool volumerules.Pool, nodes []*b
 	all := entriesOf(pool, nodes)
 	for _, e := range all {
 		e.CapacityMib, e.ProvisionedMib = pool.Capacity(view, e.place.NodeID), view.ProvisionedMiB(pool.Name, e.place.NodeID)
-		if pool.Name == volumerules.LocalPool {
+		if e.Default = pool.Spec.GetDefault(); pool.Name == volumerules.LocalPool {
 			e.ProvisionedMib += volumerules.RetainedOn(view.Node(e.place.NodeID))
 		}
 		if p := m.usage.pool(e.place); p != nil {

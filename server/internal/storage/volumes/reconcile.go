@@ -158,7 +158,7 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 		}
 	}
 	if spec.GetRestore() != "" {
-		access, err := m.BackupAccess(view, v.GetNamespace(), targetOf(spec))
+		access, err := m.BackupAccess(view, v.GetNamespace(), targetOf(view, v.GetNamespace(), spec))
 		if withAccess(order, access); err != nil {
 			return refused(err)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -35,7 +36,8 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 		return nil, err
 	}
 	name, id, _ := strings.Cut(spec.GetRestore(), "@")
-	view, target := m.cfg.Store.View(), targetOf(spec)
+	view := m.cfg.Store.View()
+	target := targetOf(view, namespace, spec)
 	if o.AllSettings {
 		target = m.TargetFor(namespace, name, spec.GetBackup().GetTarget())
 	}
@@ -55,7 +57,7 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 		if pool, err := volumerules.UsablePool(view, namespace, settings.GetPool()); err != nil || o.OnNode && !pool.Local() {
 			settings.Pool = ""
 		}
-		spec = withSettings(spec, settings, target)
+		spec = withSettings(spec, settings, target, projectBackup(view, namespace))
 	}
 	spec.Restore, spec.Encrypted = backup.GetVolume()+"@"+backup.GetId(), !o.Decrypt && (spec.GetEncrypted() || settings.GetEncrypted())
 	spec.SizeMib, spec.Content = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib()), cmp.Or(spec.GetContent(), backup.GetContent())
@@ -83,16 +85,29 @@ func (m *Manager) resolveRestore(ctx context.Context, v *berthv1.Volume) error {
 	})
 }
 
-// withSettings returns the recorded settings, overridden by those that spec sets.
-func withSettings(spec, settings *berthv1.VolumeSpec, target string) *berthv1.VolumeSpec {
+// withSettings returns the recorded settings, overridden by those that spec sets. target has the backup, and project
+// is the namespace's policy or nil. Naming the target must not opt the new volume out of that policy.
+func withSettings(spec, settings *berthv1.VolumeSpec, target string, project *berthv1.BackupPolicy) *berthv1.VolumeSpec {
 	merged := proto.CloneOf(settings)
 	merged.SizeMib = 0 // the volume may have been growing
 	proto.Merge(merged, spec)
-	if merged.GetBackup() != nil || target != defaultTarget {
+	inherits := settings.GetBackup() == nil && spec.GetBackup().GetSchedule() == ""
+	switch {
+	case target == cmp.Or(project.GetTarget(), defaultTarget) && inherits:
+		merged.Backup = nil
+	case inherits && project != nil:
+		merged.Backup = proto.CloneOf(project)
+		fallthrough
+	default:
 		merged.Backup = cmp.Or(merged.GetBackup(), &berthv1.BackupPolicy{})
 		merged.Backup.Target = target
 	}
 	return merged
+}
+
+func projectBackup(view *state.View, namespace string) *berthv1.BackupPolicy {
+	policy, _ := projectpolicy.Of(view, namespace).Backup()
+	return policy
 }
 
 // recordedSettings returns a copy of a backup's settings. For one from before they were recorded, it

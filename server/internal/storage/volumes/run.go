@@ -18,57 +18,31 @@ import (
 const (
 	// writerWorkers allows for fences that each wait for a lease.
 	writerWorkers = 64
-	backupWorkers = 8
+	targetWorkers = 8
 	resync        = 10 * time.Minute
 )
 
-// Run runs the controllers for writers, backups, targets, pools and usage until ctx is cancelled. The leader runs
+// Run runs the controllers for writers, targets, pools and usage until ctx is cancelled. The leader runs
 // it in each term.
 func (m *Manager) Run(ctx context.Context) {
 	m.renewed.Clear()
 	m.failures.Clear()
 	m.usage.surveyed.Clear()
-	backups := &controller.Controller[controller.Key]{
-		Name: "volume-backups", Log: m.cfg.Log, Workers: backupWorkers, Resync: resync, Reconcile: m.reconcileBackups,
-		Sources: m.volumesWhere(func(v *berthv1.Volume) bool { return v.GetSpec().GetBackup().GetSchedule() != "" }),
-	}
 	usage := &controller.Controller[struct{}]{Name: "volume-usage", Log: m.cfg.Log, Reconcile: m.pollUsage, Sources: []controller.Source[struct{}]{controller.Once}}
 	pools := controllers.ForKind[*berthv1.StoragePool]{Kind: storagekind.StoragePool, Name: storagekind.StoragePool.Name, Apply: m.poolStatus}.
 		Controller(controllers.Leader{Store: m.cfg.Store, Propose: m.cfg.Propose, Log: m.cfg.Log})
 	pools.Sources = append(pools.Sources, m.changedNodes(poolsOfNode))
 	targets := &controller.Controller[controller.Key]{
-		Name: "backup-targets", Log: m.cfg.Log, Workers: backupWorkers, Reconcile: m.reconcileTarget,
+		Name: "backup-targets", Log: m.cfg.Log, Workers: targetWorkers, Reconcile: m.reconcileTarget,
 		Sources: []controller.Source[controller.Key]{controllers.Resources(m.cfg.Store, storagekind.BackupTarget.Name), controllers.Feed[controller.Key]{
 			Store: m.cfg.Store, Tables: []state.Table{state.TableResources}, All: func(*state.View, func(controller.Key)) {}, Changed: failedTarget,
 		}.Run},
 	}
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){m.writerController().Run, backups.Run, targets.Run, usage.Run, pools.Run} {
+	for _, run := range []func(context.Context){m.writerController().Run, targets.Run, usage.Run, pools.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()
-}
-
-// volumesWhere returns the source of the volumes that match.
-func (m *Manager) volumesWhere(match func(*berthv1.Volume) bool) []controller.Source[controller.Key] {
-	addMatch := func(v *berthv1.Volume, add func(controller.Key)) {
-		if match(v) {
-			add(controller.Key{Namespace: v.GetNamespace(), Name: v.GetName()})
-		}
-	}
-	return []controller.Source[controller.Key]{controllers.Feed[controller.Key]{
-		Store: m.cfg.Store, Tables: []state.Table{state.TableVolumes},
-		All: func(view *state.View, add func(controller.Key)) {
-			for v := range view.Volumes("") {
-				addMatch(v, add)
-			}
-		},
-		Changed: func(c *state.Change, add func(controller.Key)) {
-			if v, _ := c.Item().(*berthv1.Volume); volumeChanged(c) {
-				addMatch(v, add)
-			}
-		},
-	}.Run}
 }
 
 // volumeChanged reports whether a volume's change concerns a controller. A failure that only changes

@@ -36,7 +36,7 @@ func targetStatus(view *state.View, name string) *berthv1.BackupTargetStatus {
 	}
 	// An earlier release has recorded only the volumes' backups.
 	for v := range view.Volumes("") {
-		if targetOf(v.GetSpec()) == name && v.GetState().GetLastBackup().GetCreateTime().AsTime().After(r.GetCreateTime().AsTime()) && !hasRepository(status, v.GetNamespace()) {
+		if v.GetState().GetLastBackup().GetCreateTime().AsTime().After(r.GetCreateTime().AsTime()) && lastTarget(view, v) == name && !hasRepository(status, v.GetNamespace()) {
 			status.Repositories = append(status.Repositories, &berthv1.BackupRepository{Namespace: v.GetNamespace(), Name: v.GetNamespace()})
 		}
 	}
@@ -121,7 +121,7 @@ func (m *Manager) flagVolumes(ctx context.Context, target string, before, after 
 			continue
 		}
 		for v := range volumerules.Live(m.cfg.Store.View(), r.GetNamespace()) {
-			if v.GetState().GetLastBackup() == nil || targetOf(v.GetSpec()) != target {
+			if lastTarget(m.cfg.Store.View(), v) != target {
 				continue
 			}
 			reason := fmt.Sprintf("the repository of its backups at target %s %s; create a new backup", target, faultOf(r))

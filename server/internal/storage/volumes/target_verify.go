@@ -140,7 +140,7 @@ func (m *Manager) flagLostBackups(ctx context.Context, target, namespace string)
 	}
 	for v := range volumerules.Live(view, namespace) {
 		last := v.GetState().GetLastBackup()
-		if last == nil || targetOf(v.GetSpec()) != target || present[last.GetId()] {
+		if lastTarget(view, v) != target || present[last.GetId()] {
 			continue
 		}
 		err := m.set(ctx, v, func(next *berthv1.Volume) {

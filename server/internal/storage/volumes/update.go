@@ -54,7 +54,7 @@ func (m *Manager) Update(ctx context.Context, v *berthv1.Volume, c Change) (_ *b
 		v = proto.CloneOf(v)
 		return v, edit(m.cfg.Store.View(), v)
 	}
-	for _, s := range []step{stepUpdate, stepMove, stepBackup} {
+	for _, s := range []step{stepUpdate, stepMove} {
 		_ = m.note(v, s, nil)
 	}
 	if v, err = m.update(ctx, v, edit); err == nil && migrating != nil {
@@ -114,7 +114,7 @@ func (m *Manager) changeSpec(view *state.View, v *berthv1.Volume, c Change) erro
 	if proto.Equal(spec.GetBackup(), old.GetBackup()) {
 		return nil
 	}
-	if v.State.BackupError = ""; targetOf(spec) != targetOf(old) {
+	if v.State.BackupError = ""; targetOf(view, v.GetNamespace(), spec) != targetOf(view, v.GetNamespace(), old) {
 		v.State.LastBackup = nil
 	}
 	return m.checkTarget(view, v.GetNamespace(), spec)

@@ -130,7 +130,6 @@ const (
 	stepMove
 	stepLeftovers
 	stepDestroy
-	stepBackup
 	stepCount
 )
 

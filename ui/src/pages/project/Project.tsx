@@ -4,13 +4,15 @@ import { useCan } from "../../auth/session";
 import { Card, Facts, Page } from "../../components/layout";
 import { Load } from "../../components/Load";
 import { useWorkloadDefaults } from "../../components/namespace";
+import { backupSchedule } from "../../format";
 import { HistoryCard } from "../../history/ObjectHistory";
 import { Quota } from "../Quotas";
 import { Members } from "./Members";
 
 export function Project({ name }: { name: string }) {
   const project = useQuery("get", "/v1/namespaces/{name}", { params: { path: { name } } });
-  const { network, security_groups, backup } = useWorkloadDefaults(name);
+  const { network, security_groups } = useWorkloadDefaults(name);
+  const backup = useQuery("get", "/v1/namespaces/{name}/usage", { params: { path: { name } } }).data?.backup;
   const query = new URLSearchParams({ namespace: name });
   const actions = useCan()("submit", name) && (
     <>
@@ -32,7 +34,7 @@ export function Project({ name }: { name: string }) {
                 Description: description,
                 Network: network ?? "None; workloads use the nodes' bridges",
                 "Security groups": security_groups?.join(", "),
-                Backups: backup?.schedule ? `${backup.schedule} (UTC), to target ${backup.target}` : "None",
+                Backups: backupSchedule(backup, backup && "own"),
               }}
             />
             <Card title="Quota">

@@ -60,7 +60,7 @@ function Schedule({ vm }: VmProps) {
       <EditAction vm={vm} label="Edit" title={`Backup settings of ${vm.name}`} change={change}>
         <ScheduleFields vm={vm} />
       </EditAction>
-      {policy && (
+      {policy && vm.backup_origin === "own" && (
         <EditAction
           vm={vm}
           label="Remove"
@@ -68,7 +68,7 @@ function Schedule({ vm }: VmProps) {
           title={`Remove the backup settings of ${vm.name}?`}
           change={() => ({ backup: {} })}
         >
-          <p>Scheduled backups stop. Existing backups remain.</p>
+          <p>The project's policy then applies, if it has one. Existing backups remain.</p>
         </EditAction>
       )}
     </>
@@ -78,6 +78,7 @@ function Schedule({ vm }: VmProps) {
       <Facts
         facts={{
           "Schedule (UTC)": policy?.schedule || "on demand",
+          Policy: vm.backup_origin === "project" ? "The project's" : vm.backup_origin ? "The VM's own" : "None",
           Target: policy?.target,
           Keeps:
             policy &&

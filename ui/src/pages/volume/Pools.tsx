@@ -38,7 +38,7 @@ export function Pools() {
             id={(p) => `${p.name}/${p.node_name}`}
             empty="No node has a storage pool."
             columns={{
-              Pool: (p) => p.name,
+              Pool: (p) => (p.default ? `${p.name} (default)` : p.name),
               Type: (p) => p.type,
               Nodes: (p) => p.node_name || p.nodes,
               Status: (p) => (

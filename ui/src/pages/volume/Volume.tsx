@@ -7,7 +7,7 @@ import { Badge, Card, Facts, Meter, Page } from "../../components/layout";
 import { Load, Warnings } from "../../components/Load";
 import { RestoreStatus, unfinished } from "../../components/RestoreStatus";
 import { byId, byName, Table } from "../../components/Table";
-import { mib, num, time } from "../../format";
+import { backupSchedule, mib, num, time } from "../../format";
 import { HistoryCard } from "../../history/ObjectHistory";
 import { allocUrl, nodeUrl, volumeUrl } from "../../routes";
 import { DeleteBackup, notes, RestoreBackup } from "./Backups";
@@ -57,7 +57,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
                   Shared: spec?.shared && "many nodes can write it concurrently",
                   Encrypted: spec?.encrypted && "yes",
                   "Snapshot schedule": spec?.snapshot?.schedule,
-                  "Backup schedule": spec?.backup?.schedule,
+                  "Backup schedule": spec && backupSchedule(state?.backup_policy, state?.backup_origin),
                   "Newest backup": time(state?.last_backup?.create_time),
                   "Used by": volume.claims.length > 0 && <Claims volume={volume} />,
                 }}
@@ -71,7 +71,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
               )}
             </div>
             {spec && <Snapshots volume={volume} />}
-            {(spec?.backup ?? state?.last_backup) && <Backups volume={volume} />}
+            {(state?.backup_policy ?? state?.last_backup) && <Backups volume={volume} />}
             <HistoryCard kind="volume" namespace={namespace} name={name} />
           </Page>
         );
@@ -196,7 +196,7 @@ function Snapshots({ volume }: Props) {
 
 function Backups({ volume }: Props) {
   const { name, namespace } = volume;
-  const target = volume.spec?.backup?.target ?? "default";
+  const target = volume.state?.last_backup?.target || volume.state?.backup_policy?.target || "default";
   const backups = useQuery(
     "get",
     "/v1/volumes/{name}/backups",

@@ -40,7 +40,7 @@ export function Volumes() {
       <Field label="Name" name="name" required />
       <NamespaceField capability="storage" />
       <Field label="Size in MiB" name="size" type="number" min={1} placeholder="Empty: a directory without a limit" />
-      <Field label="Pool" name="pool" placeholder="local" />
+      <Field label="Pool" name="pool" placeholder="The default pool" />
       <Choice
         label="Content"
         name="content"

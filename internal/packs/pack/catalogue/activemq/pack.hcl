@@ -70,8 +70,8 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of the volumes"
-  default     = "local"
+  description = "Storage pool of the volumes. Empty: the default pool"
+  default     = ""
 }
 
 variable "port" {

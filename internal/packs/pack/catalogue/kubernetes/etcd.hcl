@@ -29,7 +29,7 @@ job {
       source = "${pack.name}-etcd"
       per_instance {
         size   = var.size
-        pool   = var.pool
+        pool   = var.pool == "" && var.etcd_members > 1 ? "local" : var.pool # the members hold the copies
         owner  = "999:999"
         follow = true
         dynamic "backup" {

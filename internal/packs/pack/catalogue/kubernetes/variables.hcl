@@ -123,8 +123,8 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of etcd, of the node pools' disks, and of the storage class berth"
-  default     = "local"
+  description = "Storage pool of etcd, of the node pools' disks, and of the storage class berth. Empty: the default pool, and local for several etcd members"
+  default     = ""
 }
 
 variable "pod_cidr" {

@@ -4,13 +4,10 @@ volume {
   pool  = var.pool
   owner = "999:999"
 
-  dynamic "backup" {
-    when = var.backup_target != ""
-    content {
-      target   = var.backup_target
-      schedule = "30 * * * *"
-      keep     = 24
-    }
+  backup {
+    target   = var.backup_target != "" ? var.backup_target : "project"
+    schedule = "30 * * * *"
+    keep     = 24
   }
 }
 
@@ -44,6 +41,12 @@ dynamic "job" {
     }
 
     group "client" {
+      affinity { # apart from the members, because the first run places the volume
+        attribute = "node.id"
+        operator  = "distinct_property"
+        among     = pack.name
+        weight    = 100
+      }
       restart { attempts = job.key == "import" ? 3 : 0 }
       reschedule { attempts = 0 }
 

@@ -22,6 +22,12 @@ job {
 
   group "member" {
     count = var.replicas
+    affinity { # apart from the backups
+      attribute = "node.id"
+      operator  = "distinct_property"
+      among     = pack.name
+      weight    = 100
+    }
 
     stateful { order = "parallel" }
     disruption { max_unavailable = "1" }
@@ -46,7 +52,7 @@ job {
       source = "${pack.name}-data"
       per_instance {
         size   = var.size
-        pool   = var.pool
+        pool   = var.pool == "" && var.replicas > 1 ? "local" : var.pool # the members hold the copies
         owner  = "999:999"
         follow = true
       }

@@ -1,5 +1,5 @@
 pack "mariadb" {
-  version     = "1.1.0"
+  version     = "1.2.0"
   description = "MariaDB with synchronous replication by Galera"
   category    = "Databases"
   immutable   = ["pool", "database"]
@@ -104,8 +104,8 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of the volumes"
-  default     = "local"
+  description = "Storage pool of the volumes. Empty: the default pool, or local with several members"
+  default     = ""
 }
 
 variable "port" {
@@ -178,7 +178,7 @@ variable "backup_size" {
 
 variable "backup_target" {
   type        = string
-  description = "A backup_target that receives a copy of the volume for backups every hour"
+  description = "A backup_target that receives a copy of the volume for backups every hour. Empty: that of the project's policy, if any"
   default     = ""
 }
 

@@ -27,7 +27,7 @@ dynamic "job" {
         source = "${pack.name}-alertmanager"
         per_instance {
           size   = "512MiB"
-          pool   = var.pool
+          pool   = var.pool == "" && var.replicas > 1 ? "local" : var.pool # the members hold the copies
           owner  = "999:999"
           follow = true
         }

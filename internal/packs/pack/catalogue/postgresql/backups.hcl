@@ -14,6 +14,12 @@ dynamic "job" {
     update { min_healthy_time = "1s" }
 
     group "archive" {
+      affinity { # apart from the members
+        attribute = "node.id"
+        operator  = "distinct_property"
+        among     = pack.name
+        weight    = 100
+      }
       restart {
         attempts = 5
         interval = "1m"
@@ -51,13 +57,10 @@ dynamic "job" {
           pool   = var.pool
           owner  = "999:999"
           follow = true
-          dynamic "backup" {
-            when = var.backup_target != ""
-            content {
-              target   = var.backup_target
-              schedule = "30 * * * *"
-              keep     = 24
-            }
+          backup {
+            target   = var.backup_target != "" ? var.backup_target : "project"
+            schedule = "30 * * * *"
+            keep     = 24
           }
         }
       }

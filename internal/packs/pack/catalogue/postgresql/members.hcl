@@ -29,6 +29,12 @@ job {
     }
 
     constraint { operator = "distinct_hosts" }
+    affinity { # apart from the archive
+      attribute = "node.id"
+      operator  = "distinct_property"
+      among     = pack.name
+      weight    = 100
+    }
 
     network {
       mode = "host"
@@ -46,7 +52,7 @@ job {
       source = "${pack.name}-data"
       per_instance {
         size   = var.size
-        pool   = var.pool
+        pool   = var.pool == "" && var.replicas > 1 ? "local" : var.pool # the members hold the copies
         owner  = "999:999"
         follow = true
       }

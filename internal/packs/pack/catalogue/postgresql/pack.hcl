@@ -1,5 +1,5 @@
 pack "postgresql" {
-  version     = "1.1.0"
+  version     = "1.2.0"
   description = "PostgreSQL 15 or 17 with automatic failover, a connection pooler, scheduled backups and point-in-time restore"
   category    = "Databases"
   immutable   = ["database", "user", "pool", "port", "locale"]

@@ -26,8 +26,8 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of the volumes"
-  default     = "local"
+  description = "Storage pool of the volumes. Empty: the default pool, or local with several members"
+  default     = ""
 }
 
 variable "cpu" {
@@ -200,7 +200,7 @@ variable "backup_size" {
 
 variable "backup_target" {
   type        = string
-  description = "A backup_target that receives a copy of the backup volume every hour"
+  description = "A backup_target that receives a copy of the backup volume every hour. Empty: that of the project's policy, if any"
   default     = ""
   validation {
     condition     = var.backup_target == "" || var.backups

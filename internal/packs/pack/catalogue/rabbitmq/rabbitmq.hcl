@@ -48,7 +48,7 @@ job {
       source = "${pack.name}-data"
       per_instance {
         size   = var.size
-        pool   = var.pool
+        pool   = var.pool == "" && var.replicas > 1 ? "local" : var.pool # the members hold the copies
         owner  = "999:999"
         follow = true
         dynamic "backup" {

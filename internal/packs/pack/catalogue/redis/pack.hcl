@@ -96,8 +96,8 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of the volumes"
-  default     = "local"
+  description = "Storage pool of the volumes. Empty: the default pool, or local with several members"
+  default     = ""
 }
 
 variable "port" {

@@ -86,6 +86,6 @@ variable "size" {
 
 variable "pool" {
   type        = string
-  description = "Storage pool of the volumes"
-  default     = "local"
+  description = "Storage pool of the volumes. Empty: the default pool"
+  default     = ""
 }

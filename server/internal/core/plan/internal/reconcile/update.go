@@ -168,6 +168,11 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	c.Backup, c.StandbyCount, c.Power, c.EnforceDisk, c.EnforceEgress = nil, nil, nil, false, false
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
 	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
+	for _, v := range c.GetVolumes() {
+		if spec := v.GetPerInstance(); spec != nil {
+			spec.Pool = "" // it applies only to new volumes
+		}
+	}
 	for _, a := range c.GetNetwork().GetAttachments() {
 		a.SecurityGroups, a.AllowedAddresses, a.IngressMbit, a.EgressMbit, a.Dscp = nil, nil, 0, 0, nil
 	}
