@@ -165,23 +165,6 @@ func (l *latestBackups) noteListing(key repository, backups []*berthv1.StoredBac
 	l.listings[key] = x
 }
 
-// noteDeletion records that one VM has only the remaining backups at a target.
-func (l *latestBackups) noteDeletion(namespace string, deleted, remaining []*berthv1.StoredBackup) {
-	for _, gone := range deleted {
-		if gone.GetKind() != kindVM {
-			continue
-		}
-		l.update(namespace+"/"+gone.GetName(), func(b *latestBackup) {
-			b.newest = time.Time{}
-			for _, kept := range remaining {
-				if kept.GetName() == gone.GetName() && !kept.GetDamaged() {
-					b.newest = kept.GetCreateTime().AsTime()
-				}
-			}
-		})
-	}
-}
-
 // reset drops all records. list is nil unless the server is the leader.
 func (l *latestBackups) reset(list func(repository)) {
 	l.mu.Lock()

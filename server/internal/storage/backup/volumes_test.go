@@ -94,10 +94,6 @@ func TestLatestBackups(t *testing.T) {
 	if b := l.get(vm, time.Now().Add(time.Minute)); !b.newest.IsZero() || b.fault != "" {
 		t.Errorf("a later namesake has the status %v", b)
 	}
-	l.noteDeletion("shop", earlier, nil)
-	if b := l.get(vm, time.Time{}); !b.newest.IsZero() {
-		t.Errorf("without backups, the status is %v", b)
-	}
 }
 
 func TestBackupRecordsAddressesOfVM(t *testing.T) {

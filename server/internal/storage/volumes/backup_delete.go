@@ -81,9 +81,9 @@ func selectToDelete(all []*berthv1.StoredBackup, sourceID string, ids []string) 
 }
 
 // repositoryOfRestore returns the repository that an unfinished restore of a volume reads, or the zero value.
-func repositoryOfRestore(v *berthv1.Volume) repositoryKey {
+func repositoryOfRestore(view *state.View, v *berthv1.Volume) repositoryKey {
 	if v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetRestore() != "" {
-		return repositoryKey{targetOf(v.GetSpec()), v.GetNamespace()}
+		return repositoryKey{targetOf(view, v.GetNamespace(), v.GetSpec()), v.GetNamespace()}
 	}
 	source := v.GetState().GetOperation().GetVm().GetRestore()
 	namespace, _, _ := strings.Cut(source.GetMachine(), "/")
@@ -93,7 +93,7 @@ func repositoryOfRestore(v *berthv1.Volume) repositoryKey {
 // checkNoRestore refuses to change a repository that a restore reads. It might never finish without its backup.
 func checkNoRestore(view *state.View, key repositoryKey) error {
 	for v := range view.Volumes("") {
-		if repositoryOfRestore(v) != key {
+		if repositoryOfRestore(view, v) != key {
 			continue
 		}
 		subject := "a volume of another namespace"

@@ -258,7 +258,7 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 	if wait := m.backoff(v, stepOperation); wait > 0 {
 		return wait, nil
 	}
-	if _, deleting := m.deletingBackups.Load(repositoryOfRestore(v)); deleting {
+	if _, deleting := m.deletingBackups.Load(repositoryOfRestore(m.cfg.Store.View(), v)); deleting {
 		return recheck, nil
 	}
 	begun := reverts && !op.GetVm().GetRestore().GetVerifying() // an earlier order may have changed a volume
