@@ -22,7 +22,7 @@ func TestPlan(t *testing.T) {
 		mapping  string
 		want     []string
 	}{
-		"defaults": {want: []string{"erp-buro-2 ", "root sata local 0;", "disk2 scsi local 1;", "default 00:50:56:00:00:01 e1000e [10.0.0.5];", "loses the address 192.0.2.1", "NIC names", "joins the default network", "problems []"}},
+		"defaults": {want: []string{"erp-buro-2 ", "root sata  0;", "disk2 scsi  1;", "default 00:50:56:00:00:01 e1000e [10.0.0.5];", "loses the address 192.0.2.1", "NIC names", "joins the default network", "problems []"}},
 		"Windows": {
 			change: func(vm *vmdef.VM) { vm.Windows, vm.TPM, vm.I440FX, vm.Firmware = true, true, true, vmdef.UEFI },
 			want:   []string{" pc ", "BitLocker", "UEFI variables", "new adapter"},

@@ -7,7 +7,6 @@ import (
 	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
-	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
@@ -41,7 +40,7 @@ func (s *Service) findProblems(_ context.Context, r *feature.Report) {
 func (s *Service) addMissing(r *feature.Report) {
 	p := feature.Problem{Kind: "cluster", Check: "no-backup", Summary: "has no backup of its state, keys and images"}
 	switch hasTarget := projectpolicy.FirstTarget(r.View, "") != ""; {
-	case s.Disposable() || !hasTarget && !holdsData(r.View):
+	case s.Disposable() || !hasTarget && !holdsData(r):
 		return
 	case !hasTarget:
 		p.Cause, p.NextStep = "there is no backup target", "declare a backup_target with berth apply (docs/workloads/backups.md)"
@@ -52,8 +51,10 @@ func (s *Service) addMissing(r *feature.Report) {
 	r.Add(p)
 }
 
-// holdsData reports whether the state has more than what the files of stateless jobs would restore.
-func holdsData(view *state.View) bool {
+// holdsData reports whether the state has more than what the files of stateless jobs would restore. A new variable does not count,
+// because the first target needs one.
+func holdsData(r *feature.Report) bool {
+	view := r.View
 	for range view.Volumes("") {
 		return true
 	}
@@ -62,7 +63,7 @@ func holdsData(view *state.View) bool {
 			return true
 		}
 		for v := range view.Variables(ns.GetName(), "") {
-			if !berthv1.IsGeneratedVariable(v.GetName()) {
+			if !berthv1.IsGeneratedVariable(v.GetName()) && !r.Within(v.GetModifyTime().AsTime(), time.Hour) {
 				return true
 			}
 		}
