@@ -32,7 +32,7 @@ var (
 	agentFeatures  = below("agent/internal", features...)
 
 	// sharedByFeatures holds what a server's feature may import: the core, and the rules and measurements of other features.
-	sharedByFeatures = below("server/internal", "core", "security", "metal", "image/imagestore", "storage/footprint", "storage/lineage", "storage/volumerules",
+	sharedByFeatures = below("server/internal", "core", "security", "metal", "image/imagestore", "storage/backuprules", "storage/footprint", "storage/lineage", "storage/volumerules",
 		"fleet/telemetry", "fleet/upgradecheck", "fleet/usage", "workload/owned", "workload/slurm/record", "workload/specparse", "workload/varuse")
 )
 
