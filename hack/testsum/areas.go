@@ -92,7 +92,7 @@ var areas = []area{
 	{name: "storage-san", packages: "agent/internal/storage/lun agent/internal/storage/lvm", needs: lab + "qemu storage kernel-storage"},
 	{
 		name: "backup", packages: "agent/internal/storage/backup internal/storage/backup",
-		tests: "cluster_backup disaster replace_host vm_backup vm_volume",
+		tests: "cluster_backup disaster replace_host vm_backup vm_restore vm_volume",
 		needs: cephLab,
 	},
 	{name: "image", tests: "registry", needs: lab + "qemu browser skopeo cosign conformance"},

@@ -25,7 +25,7 @@ func (x *reader) describeRestore(info *berthv1.VMInfo) {
 	case state == berthv1.VMDeleting, r.GetPhase() == berthv1.RestoreStatus_failed:
 	case r.GetPhase() == berthv1.RestoreStatus_creating && !slices.Contains([]string{berthv1.VMCreating, berthv1.VMStarting}, state):
 		// The creation has failed, or the VM does not wait for that disk.
-	case r.Incomplete() && (state == berthv1.VMRunning || state == berthv1.VMUnknown):
+	case r.Incomplete() && state == berthv1.VMUnknown:
 		info.Reason = r.GetSummary()
 	case r.Incomplete():
 		info.State, info.Reason = berthv1.VMFailed, r.GetSummary()
