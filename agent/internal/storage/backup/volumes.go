@@ -19,7 +19,6 @@ import (
 // Volume is the content of a volume in a VM's backup. Its methods are those of restic.Found.
 type Volume interface {
 	GetSizeMib() uint64
-	Verify(ctx context.Context) error
 	RestoreDisk(ctx context.Context, write restic.ExtentWriter, path string, zeroed bool) error
 }
 
@@ -71,11 +70,6 @@ func (v *layeredVolume) withRaw(ctx context.Context, read func(path string) erro
 		return err
 	}
 	return read(raw)
-}
-
-// Verify also shows that the node has space for the temporary file.
-func (v *layeredVolume) Verify(ctx context.Context) error {
-	return v.withRaw(ctx, func(string) error { return nil })
 }
 
 func (v *layeredVolume) RestoreDisk(ctx context.Context, write restic.ExtentWriter, path string, zeroed bool) error {

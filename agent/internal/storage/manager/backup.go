@@ -171,8 +171,6 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 		}
 		x := &member{volume: v}
 		reportTo(stream, []*member{x})
-		return found.RestoreDisk(ctx, func(ctx context.Context, path string, size int64, overwrite bool, next func() (int64, []byte, error)) error {
-			return extents.Write(ctx, path, size, overwrite, x.reporting(next))
-		}, path, true)
+		return found.RestoreDisk(ctx, x.reporting("writing", extents.Write), path, true)
 	})
 }

@@ -3,11 +3,10 @@ package manager
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"path/filepath"
 	"slices"
-	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	vmbackup "github.com/berthd/berth/agent/internal/storage/backup"
 	"github.com/berthd/berth/agent/internal/storage/extents"
@@ -18,39 +17,6 @@ import (
 
 // The restore of a VM with volumes is a revert whose source is a backup. It reads all of the backup before it
 // powers the VM off. From then on the VM cannot start until this or a later restore or revert has finished.
-
-// progressInterval is the least time between two reports from within a volume.
-const progressInterval = 500 * time.Millisecond
-
-// reportTo makes the members send the progress of a restore to stream, which may be nil. Each chunk is a CopyProgress.
-func reportTo(stream Stream, members []*member) {
-	var total int64
-	var last time.Time
-	for _, x := range members {
-		before := total
-		total += x.bytes()
-		x.report = func(step string, offset int64) {
-			if stream == nil || 0 < offset && offset < x.bytes() && time.Since(last) < progressInterval {
-				return
-			}
-			last = time.Now()
-			if data, err := proto.Marshal(&berthv1.CopyProgress{Step: step, Done: uint64(before + offset), Total: uint64(total)}); err == nil {
-				_ = stream.Send(&berthv1.FileChunk{Data: data}) // the restore does not depend on it
-			}
-		}
-	}
-}
-
-// reporting returns a source of extents that reports the offsets of next.
-func (x *member) reporting(next func() (int64, []byte, error)) func() (int64, []byte, error) {
-	return func() (int64, []byte, error) {
-		offset, data, err := next()
-		if err == nil {
-			x.report("writing", offset)
-		}
-		return offset, data, err
-	}
-}
 
 // tempDir is the agent's directory for copies, which it empties when it starts.
 func (m *Manager) tempDir() string { return filepath.Join(m.cfg.DataDir, "copies") }
@@ -75,6 +41,7 @@ func (m *Manager) commitOf(op *berthv1.VMOperation) *drivers.Commit {
 func (m *Manager) findParts(ctx context.Context, order *berthv1.VolumeOrder, members []*member) error {
 	source, volumes := order.GetVm().GetRestore(), order.GetVm().GetSnapshot().GetVolumes()
 	backups, place := m.vmBackups(order)
+	defer members[0].progress.awaitData()()
 	parts, err := backups.Volumes(ctx, place, source.GetMachine(), source.GetId())
 	if err != nil {
 		return err
@@ -96,10 +63,20 @@ func (m *Manager) verifyParts(ctx context.Context, order *berthv1.VolumeOrder, m
 	for i := 0; i < len(members) && err == nil; i++ {
 		if err = cmp.Or(members[i].needKey(), m.checkUnread(members[i])); err == nil {
 			members[i].report("verifying", 0)
-			err = members[i].part.Verify(ctx)
+			err = members[i].part.RestoreDisk(ctx, members[i].reporting("verifying", discardExtents), "", true)
 		}
 	}
 	return err
+}
+
+func discardExtents(_ context.Context, _ string, _ int64, _ bool, next func() (int64, []byte, error)) error {
+	for {
+		if _, _, err := next(); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
 }
 
 // awaitPermission returns once the leader has recorded that a restore is writing. Until then it may be cancelled.
@@ -162,10 +139,10 @@ func (m *Manager) overwriteMember(ctx context.Context, x *member, held *attachme
 			return extents.Write(ctx, path, size, false, next)
 		}
 		// A volume that has grown gets zeros at its end. Holes in an encrypted one would not read as zeros.
-		return extents.Replace(ctx, path, x.bytes(), x.image.Thick || x.spec.GetEncrypted(), x.reporting(next))
+		return extents.Replace(ctx, path, x.bytes(), x.image.Thick || x.spec.GetEncrypted(), next)
 	}
 	err := m.withDevice(ctx, x.volume, held, func(a *attachment) error {
-		return a.stack().Overwrite(ctx, func(path string) error { return x.part.RestoreDisk(ctx, write, path, false) })
+		return a.stack().Overwrite(ctx, func(path string) error { return x.part.RestoreDisk(ctx, x.reporting("writing", write), path, false) })
 	})
 	if err == nil {
 		x.report("writing", x.bytes())

@@ -2,6 +2,7 @@ package manager
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -35,7 +36,16 @@ func TestRestoreProgressSpansVolumes(t *testing.T) {
 		time.Sleep(progressInterval)
 		data.report("writing", 2<<20)
 		data.report("writing", 4<<20)
-		if want := []string{"writing 0/12", "writing 10/12", "writing 12/12"}; !slices.Equal(log.lines, want) {
+		stalled := false
+		_ = root.reporting("writing", discardExtents)(t.Context(), "", 0, false, func() (int64, []byte, error) {
+			if stalled = !stalled; !stalled {
+				return 0, nil, io.EOF
+			}
+			time.Sleep(stallAfter + time.Millisecond)
+			return 1 << 20, nil, nil
+		})
+		time.Sleep(time.Hour)
+		if want := []string{"writing 0/12", "writing 10/12", "writing 12/12", stallText + " 0/0", "writing 1/12"}; !slices.Equal(log.lines, want) {
 			t.Errorf("got %q, want %q", log.lines, want)
 		}
 	})

@@ -25,8 +25,9 @@ type member struct {
 	snapshot    storage.Snapshot
 	// part replaces snapshot in a restore, once it has been found.
 	part backup.Volume
-	// report tells the leader that a step of a restore has reached an offset in the volume.
-	report func(step string, offset int64)
+	// progress is shared by the members of a restore. before is the size of the preceding ones.
+	progress *restoreProgress
+	before   int64
 	// attached is the attachment that the VM uses, or nil.
 	attached *attachment
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -80,7 +81,7 @@ func (m *Manager) sendRestoring(ctx context.Context, v *berthv1.Volume, nodeID s
 		return nil, err
 	}
 	defer m.restores.Delete(v.GetState().GetId())
-	outdatedReason := v.GetStatusReason() != ""
+	reason, stalled := v.GetStatusReason(), false
 	return receive(ctx, stream, func(f *berthv1.StreamFrame) error {
 		p := &berthv1.CopyProgress{}
 		if len(f.GetChunk().GetData()) == 0 {
@@ -92,10 +93,20 @@ func (m *Manager) sendRestoring(ctx context.Context, v *berthv1.Volume, nodeID s
 		} else if proto.Unmarshal(f.GetChunk().GetData(), p) != nil {
 			return nil // the restore does not depend on its progress
 		}
-		if m.restores.Store(v.GetState().GetId(), p); outdatedReason && p.GetDone() > 0 {
-			outdatedReason = m.set(ctx, v, func(next *berthv1.Volume) { next.StatusReason = "" }) != nil
+		shown := reason
+		if p.GetTotal() == 0 { // the step is what the restore waits for
+			reason, stalled = fmt.Sprintf("%.200s", p.GetStep()), true
+		} else if m.restores.Store(v.GetState().GetId(), p); stalled || p.GetDone() > 0 {
+			reason, stalled = "", false
 		}
-		return nil
+		if reason == shown {
+			return nil
+		}
+		return m.set(ctx, v, func(next *berthv1.Volume) {
+			if next.GetState().GetOperation().GetVm().GetId() == v.GetState().GetOperation().GetVm().GetId() { // otherwise it was just cancelled
+				next.StatusReason = reason
+			}
+		})
 	})
 }
 

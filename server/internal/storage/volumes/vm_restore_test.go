@@ -137,8 +137,11 @@ func TestCancelWhileWriting(t *testing.T) {
 				l.chunk(nil)
 				<-l.stream.down
 			}
+			if l.chunk(&berthv1.CopyProgress{Step: "waiting for data"}); l.reported.GetReason() != "waiting for data" {
+				t.Errorf("the stalled restore has the status %v", l.reported)
+			}
 			l.chunk(&berthv1.CopyProgress{Done: 1, Total: 2})
-			if l.wantPhase(berthv1.RestoreStatus_writing); l.reported.GetDone() != 1 {
+			if l.wantPhase(berthv1.RestoreStatus_writing); l.reported.GetDone() != 1 || l.reported.GetReason() != "" {
 				t.Errorf("the caller has the progress %v", l.reported)
 			}
 			if _, err := l.CancelRestore(t.Context(), l.volume("root"), false); err == nil || !strings.Contains(err.Error(), "half-written") {
