@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -102,12 +103,14 @@ func TestServerUnitAllowsDocumentedPaths(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, got := range map[string]string{
-		"/var/log/berth":    "/var/log/" + strings.Join(u["Service.LogsDirectory"], " "),
-		"/etc/berth.d/keys": strings.TrimPrefix(strings.Join(u["Service.ReadWritePaths"], " "), "-"),
-	} {
-		if got != path || !strings.Contains(string(docs), path) {
-			t.Errorf("%s must be documented and writable; the unit allows %q", path, got)
+	allowed := append(strings.Fields(strings.Join(u["Service.ReadWritePaths"], " ")), "-/var/log/"+strings.Join(u["Service.LogsDirectory"], " "))
+	want := []string{"-/etc/berth.d/keys", "-/mnt/backups/_cluster", "-/var/log/berth"}
+	if !slices.Equal(allowed, want) {
+		t.Errorf("the unit allows %q, want %q", allowed, want)
+	}
+	for _, path := range want {
+		if !strings.Contains(string(docs), path[1:]) {
+			t.Errorf("%s is not documented", path[1:])
 		}
 	}
 }

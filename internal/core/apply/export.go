@@ -64,7 +64,8 @@ func (e *Export) selectFrom(objects []*Object) (selected []*Object) {
 		switch def := resource.Lookup(o.Kind); {
 		case o.Status == stopped && o.Kind == installationKind:
 			e.Notes = append(e.Notes, fmt.Sprintf("Omitted %s, which is stopped.", o.ID))
-		case o.Status == stopped, o.Status == "deleting", def != nil && def.About().ManagedBy != "", stored[*berthv1.Resource](o).GetProvisional():
+		case o.Status == stopped, o.Status == "deleting", def != nil && def.About().ManagedBy != "":
+		case def != nil && stored[*berthv1.Resource](o).GetProvisional():
 		case slices.ContainsFunc(records, o.createdBy), keys[o.ID]:
 		case o.isStandby():
 			e.Notes = append(e.Notes, fmt.Sprintf("Omitted %s, which is a standby copy. Its primary site creates it again.", o.ID))
