@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/backuprules"
 )
 
 // A backup that is older than the job belongs to a namesake, unless a recovered vm resource owns the job.
@@ -22,5 +23,13 @@ func TestBackupsOlderThanTheJob(t *testing.T) {
 		if b := l.get("shop/other", since); b != (latestBackup{}) {
 			t.Errorf("owner %q: a VM without backups has %v", owner, b)
 		}
+	}
+}
+
+func TestBackupDuringOptOutNeverExpires(t *testing.T) {
+	o := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{}}
+	optOut := backuprules.Effective{Policy: &berthv1.BackupPolicy{Keep: 7}, Origin: backuprules.Project, Inherited: true}
+	if setRetention(o, optOut, &berthv1.Node{FeatureLevel: inheritedLevel}); o.GetInherited() || o.GetRequest().GetKeep() != 0 {
+		t.Errorf("got the order %v", o)
 	}
 }

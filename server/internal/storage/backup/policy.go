@@ -31,8 +31,11 @@ func (s backupService) groupOf(alloc *berthv1.Alloc) *berthv1.Group {
 
 // setRetention applies a policy to the order of a backup at its target, unless the request specifies what to keep.
 func setRetention(o *berthv1.BackupOrder, e backuprules.Effective, node *berthv1.Node) {
-	o.Inherited = e.Inherited && o.GetRequest().GetKeep() == 0
-	if o.GetInherited() && (!e.Scheduled() || node.AgentFeatureLevel() < inheritedLevel) {
+	inherited := e.Inherited && o.GetRequest().GetKeep() == 0
+	if inherited && !e.Scheduled() {
+		return // the backup is not marked, so that a later policy spares it
+	}
+	if o.Inherited = inherited; inherited && node.AgentFeatureLevel() < inheritedLevel {
 		return // an older agent would also delete the backups from before the policy
 	}
 	o.Request.Keep, o.Policy = cmp.Or(o.GetRequest().GetKeep(), e.Policy.GetKeep()), e.Policy
