@@ -85,6 +85,9 @@ func (f *volumeFlags) apply(cmd *cobra.Command, spec *berthv1.VolumeSpec) (err e
 	}
 	if given("backup-schedule") || given("backup-keep") || given("backup-target") {
 		old := cmp.Or(spec.GetBackup(), f.inherited)
+		if spec.GetBackup() == nil && given("backup-schedule") && f.backupSchedule == "" {
+			old = &berthv1.BackupPolicy{Target: old.GetTarget()} // as the volume's own, the project's retention would delete earlier backups
+		}
 		spec.Backup = &berthv1.BackupPolicy{Target: cmp.Or(f.target, old.GetTarget()), Schedule: old.GetSchedule(), Keep: cmp.Or(f.backupKeep, old.GetKeep())}
 		spec.Backup.Hourly, spec.Backup.Daily, spec.Backup.Weekly = old.GetHourly(), old.GetDaily(), old.GetWeekly()
 		if given("backup-schedule") {

@@ -123,6 +123,9 @@ func vmBackupSchedule(a *cli.App) *cobra.Command {
 				return nil
 			}
 			b := cmp.Or(proto.CloneOf(vm.GetBackup()), &berthv1.BackupPolicy{})
+			if args[0] == "off" && vm.GetBackupOrigin() == "project" {
+				b = &berthv1.BackupPolicy{Target: b.GetTarget()} // as the VM's own, the project's retention would delete earlier backups
+			}
 			if b.Schedule, b.Target = args[0], cmp.Or(given.GetTarget(), b.GetTarget()); args[0] == "off" {
 				b.Schedule, b.Target = "", cmp.Or(b.GetTarget(), "default") // an empty message would remove the settings
 			}

@@ -27,6 +27,16 @@ const (
 	VM = "vm"
 )
 
+// defaultKeep is the default of BackupPolicy.keep. A stored block does not record whether its owner has set it.
+const defaultKeep = 7
+
+// KeepsAll reports whether a backup block, which may be nil, has neither a schedule nor a retention other than the
+// default. Such a block is an opt-out, which must not delete the backups that exist.
+func KeepsAll(block *berthv1.BackupPolicy) bool {
+	thins := block.GetHourly() > 0 || block.GetDaily() > 0 || block.GetWeekly() > 0
+	return block != nil && block.GetSchedule() == "" && cmp.Or(block.GetKeep(), defaultKeep) == defaultKeep && !thins
+}
+
 // Effective is the policy that applies to a volume or a VM.
 type Effective struct {
 	// Policy is nil if there is none. One without a schedule is an opt-out. Callers must not modify it.
@@ -34,6 +44,7 @@ type Effective struct {
 	Origin string
 	// Inherited is set if the owner has not chosen the retention for this data. It then deletes only the backups that
 	// were made under an inherited policy, so that a new policy or an upgrade expires no earlier ones.
+	// Without a schedule, it deletes none.
 	Inherited bool
 }
 
@@ -87,7 +98,7 @@ func (r *Resolver) resolve(namespace string, block *berthv1.BackupPolicy) Effect
 	if block == nil || r.borrowsTarget(block) && !r.project(namespace).Scheduled() {
 		return r.project(namespace)
 	}
-	e := Effective{Policy: block, Origin: Own, Inherited: r.borrowsTarget(block)}
+	e := Effective{Policy: block, Origin: Own, Inherited: r.borrowsTarget(block) || KeepsAll(block)}
 	if target := r.Target(namespace, block); target != block.GetTarget() {
 		e.Policy = proto.CloneOf(block)
 		e.Policy.Target = target

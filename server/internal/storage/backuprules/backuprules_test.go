@@ -124,3 +124,18 @@ func TestOldDataIsNotLateForANewTarget(t *testing.T) {
 		t.Errorf("due at %v, want %v", got, want)
 	}
 }
+
+func TestOptOutDeletesOnlyWithARetention(t *testing.T) {
+	for fields, prunes := range map[string]bool{
+		`"keep": 7`:                       false,
+		`"keep": 7, "target": "offsite"`:  false,
+		`"keep": 3`:                       true,
+		`"keep": 7, "daily": 14`:          true,
+		`"keep": 7, "schedule": "@daily"`: true,
+	} {
+		g := &berthv1.Group{Backup: parse(t, &berthv1.BackupPolicy{}, fields)}
+		if e := In(world(t, nil, target)).Group(&berthv1.Job{Namespace: "shop"}, g); e.Inherited == prunes {
+			t.Errorf("%s: deletes earlier backups: %t, want %t", fields, !e.Inherited, prunes)
+		}
+	}
+}
