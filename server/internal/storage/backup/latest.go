@@ -16,8 +16,10 @@ import (
 )
 
 const (
-	// listTimeout limits a listing, and how long due times wait for one. It is also the delay after a failed one.
+	// listTimeout limits a listing, and how long due times wait for one.
 	listTimeout = 5 * time.Minute
+	// The delay after a failed listing grows from firstListRetry to listTimeout.
+	firstListRetry = 2 * time.Second
 	// listingsPerTarget limits the concurrent listings, which all run on one node.
 	listingsPerTarget = 4
 )
@@ -159,8 +161,8 @@ func (l *latestBackups) noteListing(key repository, backups []*berthv1.StoredBac
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	x := l.listings[key]
-	if x.answered = true; !complete {
-		x.retry = time.Now().Add(listTimeout)
+	if x.answered = complete; !complete {
+		x.retry = time.Now().Add(min(max(time.Since(x.requested)/2, firstListRetry), listTimeout))
 	}
 	l.listings[key] = x
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -32,4 +33,22 @@ func TestBackupDuringOptOutNeverExpires(t *testing.T) {
 	if setRetention(o, optOut, &berthv1.Node{FeatureLevel: inheritedLevel}); o.GetInherited() || o.GetRequest().GetKeep() != 0 {
 		t.Errorf("got the order %v", o)
 	}
+}
+
+// After a restart, the first listing fails because no node has a session yet.
+func TestFailedListingIsRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l latestBackups
+		key, requests := repository{"shop", "default"}, 0
+		l.reset(func(repository) { requests++ })
+		l.awaits(key.namespace, key.target)
+		l.noteListing(key, nil, false)
+		time.Sleep(readyPoll)
+		if awaited := l.awaits(key.namespace, key.target); !awaited || requests != 2 {
+			t.Errorf("after a failure: awaited %t, with %d requests", awaited, requests)
+		}
+		if l.noteListing(key, nil, true); l.awaits(key.namespace, key.target) {
+			t.Error("a complete listing is still awaited")
+		}
+	})
 }
