@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -34,13 +35,14 @@ func (a *Service) Find(ctx context.Context, q *berthv1.BackupRef) (*berthv1.Back
 // DiskSpec completes the settings of a VM's disk that restores a backup. The volume gets no schedules. An empty
 // target is that of the original volume.
 func (a *Service) DiskSpec(ctx context.Context, namespace string, spec *berthv1.VolumeSpec, target string) (*berthv1.VolumeSpec, error) {
-	spec = proto.CloneOf(spec)
+	name, _, _ := strings.Cut(spec.GetRestore(), "@")
+	spec, target = proto.CloneOf(spec), a.volumes.TargetFor(namespace, name, target)
 	spec.Content, spec.Backup = volumerules.Disk, &berthv1.BackupPolicy{Target: target}
 	spec, err := a.volumes.RestoreSpec(ctx, namespace, spec, volumes.RestoreOptions{AllSettings: true, Admin: rpc.PermissionsOf(ctx).ManagesAllData()})
 	if err != nil {
 		return nil, err
 	}
-	spec.Pool, spec.Snapshot, spec.Backup = cmp.Or(spec.GetPool(), volumerules.DefaultPool(a.Store.View(), namespace)), nil, &berthv1.BackupPolicy{Target: spec.GetBackup().GetTarget()}
+	spec.Pool, spec.Snapshot, spec.Backup = cmp.Or(spec.GetPool(), volumerules.DefaultPool(a.Store.View(), namespace)), nil, &berthv1.BackupPolicy{Target: target}
 	return spec, nil
 }
 
