@@ -26,6 +26,14 @@ func targetOf(view *state.View, namespace string, spec *berthv1.VolumeSpec) stri
 	return backuprules.In(view).Target(namespace, spec.GetBackup())
 }
 
+// nextTarget is like targetOf for an existing volume, whose schedule may be that of its job's group.
+func nextTarget(view *state.View, v *berthv1.Volume) string {
+	if policy := backuprules.In(view).Volume(v); policy.Scheduled() {
+		return cmp.Or(policy.Policy.GetTarget(), defaultTarget)
+	}
+	return targetOf(view, v.GetNamespace(), v.GetSpec())
+}
+
 // lastTarget returns the target of a volume's last backup, or "" if it has none.
 func lastTarget(view *state.View, v *berthv1.Volume) string {
 	if last := v.GetState().GetLastBackup(); last == nil || last.GetTarget() != "" {
@@ -48,14 +56,14 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup, Sparse: true}, timestamppb.Now()
-	target = cmp.Or(target, targetOf(view, v.GetNamespace(), v.GetSpec()))
+	target = cmp.Or(target, nextTarget(view, v))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = m.noteOutcome(ctx, target, err) }()
 	subject := copyOf(v, nil)
-	policy, atOwnTarget := backuprules.In(view).Volume(v), target == targetOf(view, v.GetNamespace(), v.GetSpec())
+	policy, atOwnTarget := backuprules.In(view).Volume(v), target == nextTarget(view, v)
 	if block := v.GetSpec().GetBackup(); atOwnTarget && backuprules.KeepsAll(block) {
 		subject.Spec.Backup = &berthv1.BackupPolicy{Target: block.GetTarget()} // the backup records the opt-out
 	} else if !atOwnTarget || policy.Inherited || policy.Uncovered() {
@@ -91,7 +99,7 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	return backup, m.set(ctx, v, func(next *berthv1.Volume) {
-		if target == targetOf(m.cfg.Store.View(), next.GetNamespace(), next.GetSpec()) {
+		if target == nextTarget(m.cfg.Store.View(), next) {
 			next.State.BackupError, next.State.LastBackup = "", &berthv1.VolumeBackup{
 				// The schedule must not depend on the node's clock.
 				Id: backup.GetId(), Volume: v.GetName(), CreateTime: began, SizeMib: backup.GetSizeMib(), Content: backup.GetContent(), UploadedBytes: backup.GetUploadedBytes(),

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -52,6 +53,21 @@ func TestWithSettings(t *testing.T) {
 		if got := withSettings(request, &berthv1.VolumeSpec{}, target, project).GetBackup(); !proto.Equal(got, want) {
 			t.Errorf("a restore from %s into a project has the block %v, want %v", target, got, want)
 		}
+	}
+}
+
+func TestDiskOfStoppedJobGoesToItsGroupsTarget(t *testing.T) {
+	job, store := &berthv1.Job{}, state.New()
+	err := protojson.Unmarshal([]byte(`{"namespace": "shop", "name": "db", "stopped": true, "groups": [{"name": "g", "count": 1,
+		"backup": {"target": "offsite", "schedule": "@daily"}, "volumes": [{"name": "root", "per_instance": {}}],
+		"tasks": [{"driver": "qemu", "config": {"disks": [{"name": "root", "volume": "root"}]}}]}]}`), job)
+	if err != nil {
+		t.Fatal(err)
+	}
+	store.Update(1, time.Now(), func(tx *state.Tx) { tx.PutJob(job) })
+	disk := &berthv1.Volume{Namespace: "shop", Name: "root-0", Spec: &berthv1.VolumeSpec{Content: "disk"}}
+	if got := nextTarget(store.View(), disk); got != "offsite" {
+		t.Errorf("got the target %q, want offsite", got)
 	}
 }
 
