@@ -114,8 +114,8 @@ func (r *Resolver) Group(job *berthv1.Job, g *berthv1.Group) Effective {
 		vm = r.view.Resource(vmkind.VM.Ref(job.GetNamespace(), job.GetName()))
 	}
 	switch copied := block != nil && vm != nil && vm.GetSpec().GetFields()["backup"] == nil; {
-	case copied && project.Scheduled(): // VMResolved.default_backup
-		project.Inherited = !proto.Equal(block, project.Policy)
+	case copied && project.Policy != nil: // VMResolved.default_backup
+		project.Inherited = !project.Scheduled() || !proto.Equal(block, project.Policy)
 		return project
 	case block == nil && (disposable(job, g) || vm.GetResolved().GetFields()["isolated"].GetBoolValue()):
 		return Effective{Origin: Own}

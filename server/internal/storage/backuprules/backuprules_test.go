@@ -139,3 +139,11 @@ func TestOptOutDeletesOnlyWithARetention(t *testing.T) {
 		}
 	}
 }
+
+func TestOptOutEndsACopiedPolicy(t *testing.T) {
+	job := parse(t, &berthv1.Job{}, `"namespace": "shop", "name": "db", "owner": "vm/db", "groups": [{`+hourly+`}]`)
+	e := In(world(t, nil, target, "vm/shop/db", "workload_defaults/shop/default "+optOut)).Group(job, job.GetGroups()[0])
+	if got := format(e); got != "project off" || !e.Inherited {
+		t.Errorf("got %q, inherited: %t", got, e.Inherited)
+	}
+}
