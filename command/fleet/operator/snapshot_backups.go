@@ -33,7 +33,8 @@ func (a *app) snapshotBackUp() *cobra.Command {
 
 func (a *app) snapshotPassphrase() *cobra.Command {
 	cmd := a.Remote("passphrase", "Show the generated passphrase of the cluster backups",
-		"Keep it outside the cluster: no cluster backup can be restored without it. A passphrase that an admin has set cannot be shown.",
+		"Keep it outside the cluster: no cluster backup can be restored without it. A passphrase that an admin has set cannot be shown. "+
+			"After an admin has set one, the generated passphrase opens only the server keys in earlier backups.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			r, err := c.Operator.RevealClusterPassphrase(ctx, &berthv1.RevealClusterPassphraseRequest{})
 			if err != nil {

@@ -2,6 +2,7 @@ package clusterbackup
 
 import (
 	"context"
+	"maps"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // generatedVariable, in the namespace "default", exists once the cluster has had a backup target. It holds the generated
-// passphrase unless an admin has set one.
+// passphrase unless an admin had set one by then.
 const generatedVariable = storagekind.ClusterPassphrase + "-generated"
 
 // The items of generatedVariable.
@@ -21,6 +22,8 @@ const (
 	itemPassphrase = "passphrase"
 	// itemRevealed is set once an admin has read the passphrase.
 	itemRevealed = "revealed"
+	// itemReplaced is set once a backup has the admin's own passphrase. The server keys in earlier ones still need the generated one.
+	itemReplaced = "replaced"
 )
 
 // generated returns the items of generatedVariable, which may be missing.
@@ -38,14 +41,29 @@ func (s *Service) setGenerated(ctx context.Context, view *state.View, items map[
 	})
 }
 
+// markGenerated sets an item of generatedVariable, and keeps the others.
+func (s *Service) markGenerated(ctx context.Context, item string) error {
+	view := s.Store.View()
+	stored, err := s.generated(view)
+	if err != nil || stored[item] != "" {
+		return err
+	}
+	items := map[string]string{item: "true"}
+	maps.Copy(items, stored)
+	return s.setGenerated(ctx, view, items)
+}
+
 // hasOwnPassphrase reports whether an admin has chosen the passphrase of a policy, which may be nil.
 func hasOwnPassphrase(view *state.View, policy *berthv1.ClusterBackupPolicy) bool {
 	return policy.GetCredentials() != "" || view.Variable("default", storagekind.ClusterPassphrase) != nil
 }
 
-// passphrase returns the passphrase of new backups, and the generated one if earlier backups may still have that.
+// passphrase returns the passphrase of new backups, and the generated one if the repository may still have that.
 func (s *Service) passphrase(view *state.View, policy *berthv1.ClusterBackupPolicy) (current, replaced string, _ error) {
 	generated, err := s.generated(view)
+	if generated[itemReplaced] != "" {
+		generated = nil
+	}
 	if err != nil || generated[itemPassphrase] != "" && !hasOwnPassphrase(view, policy) {
 		return generated[itemPassphrase], "", err
 	}
@@ -56,7 +74,7 @@ func (s *Service) passphrase(view *state.View, policy *berthv1.ClusterBackupPoli
 	return current, generated[itemPassphrase], err
 }
 
-// Reveal returns the generated passphrase to an admin, and records that.
+// Reveal returns the generated passphrase to an admin, even if it has been replaced, and records that.
 func (s *Service) Reveal(ctx context.Context) (string, error) {
 	if err := s.checkToken(ctx); err != nil {
 		return "", err
@@ -70,14 +88,12 @@ func (s *Service) Reveal(ctx context.Context) (string, error) {
 	switch passphrase := generated[itemPassphrase]; {
 	case err != nil:
 		return "", err
-	case hasOwnPassphrase(view, storagekind.ClusterBackup.Spec(r)):
+	case passphrase == "" && hasOwnPassphrase(view, storagekind.ClusterBackup.Spec(r)):
 		return "", problem.New(problem.Conflict, "", "an admin has set the passphrase of the cluster backups, and it cannot be shown").WithRemedy("use the copy outside the cluster")
 	case passphrase == "":
 		return "", problem.New(problem.NotFound, "", "the cluster has no generated passphrase").
 			WithRemedy("declare a backup_target, or set one with berth var put -n default %s passphrase=@FILE", storagekind.ClusterPassphrase)
-	case generated[itemRevealed] == "":
-		return passphrase, s.setGenerated(ctx, view, map[string]string{itemPassphrase: passphrase, itemRevealed: "true"})
 	default:
-		return passphrase, nil
+		return passphrase, s.markGenerated(ctx, itemRevealed)
 	}
 }

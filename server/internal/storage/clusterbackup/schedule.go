@@ -79,7 +79,7 @@ func (s *Service) sync(ctx context.Context, force bool) (*berthv1.ClusterBackupS
 		err = s.advance(ctx, view, t, s.status, force || t.replaces != "")
 	}
 	if err == nil && t.replaces != "" {
-		err = s.setGenerated(ctx, view, nil)
+		err = s.markGenerated(ctx, itemReplaced)
 	}
 	if err != nil {
 		return nil, err
