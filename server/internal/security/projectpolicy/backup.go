@@ -55,10 +55,19 @@ func (p Policy) noTarget() string {
 // FirstTarget returns the backup target "default" if a namespace may use it, or else the oldest that it may use, or "".
 // An empty namespace may use every target.
 func FirstTarget(view *state.View, namespace string) string {
+	return firstTarget(view, func(r *berthv1.Resource) bool { return admits(r, namespace) })
+}
+
+// FirstOpenTarget is like FirstTarget among the targets that are not limited to some namespaces.
+func FirstOpenTarget(view *state.View) string {
+	return firstTarget(view, func(r *berthv1.Resource) bool { return len(storagekind.BackupTarget.Spec(r).GetNamespaces()) == 0 })
+}
+
+func firstTarget(view *state.View, eligible func(*berthv1.Resource) bool) string {
 	var first *berthv1.Resource
 	for r := range view.Resources(storagekind.BackupTarget.Name, "") {
 		switch {
-		case !admits(r, namespace):
+		case !eligible(r):
 		case r.GetName() == storagekind.DefaultTarget:
 			return r.GetName()
 		case first == nil || r.GetCreateRevision() < first.GetCreateRevision():

@@ -33,14 +33,15 @@ func (s *Service) awaitsTarget(view *state.View) bool {
 	return s.Images != nil && view.Variable("default", generatedVariable) == nil
 }
 
-// provision sets up the cluster's backup when the first target appears. It does so only once, so a deletion lasts.
+// provision sets up the cluster's backup when the first target without namespaces appears, because any other may
+// belong to a tenant. It does so only once, so a deletion lasts.
 // Until an admin writes the resource, it moves to another target when its own is deleted.
 func (s *Service) provision(ctx context.Context) (again time.Duration, err error) {
 	s.provisioning.Lock()
 	defer s.provisioning.Unlock()
 	view := s.Store.View()
 	r, _ := storagekind.ClusterBackupOf(view)
-	first, policy := projectpolicy.FirstTarget(view, ""), storagekind.ClusterBackup.Spec(r)
+	first, policy := projectpolicy.FirstOpenTarget(view), storagekind.ClusterBackup.Spec(r)
 	switch orphaned := r.GetProvisional() && r.GetDeleteTime() == nil && view.Resource(storagekind.BackupTarget.Ref("", policy.GetTarget())) == nil; {
 	case first == "" || !s.awaitsTarget(view) && !orphaned:
 		return 0, nil
@@ -93,14 +94,21 @@ func (s *Service) settingsSource() controller.Source[controller.Key] {
 
 // Announce tells the caller who declares the first backup target what follows from that.
 func (s *Service) Announce(w *feature.Write) {
-	if w.Stored != nil || !s.awaitsTarget(w.View) || projectpolicy.FirstTarget(w.View, "") != "" {
+	if w.Stored != nil || !s.awaitsTarget(w.View) || projectpolicy.FirstOpenTarget(w.View) != "" {
 		return
 	}
 	target := storagekind.BackupTarget.Spec(w.Next)
+	if len(target.GetNamespaces()) > 0 {
+		if projectpolicy.FirstTarget(w.View, "") == "" {
+			w.Warn("this target is limited to some namespaces, so the cluster's own state is not backed up to it. No backup can be restored unless you keep these outside the cluster: "+
+				"the location, and the items of variable %s", target.GetCredentials())
+		}
+		return
+	}
 	passphrase := "the passphrase that an admin gets from berth operator snapshot passphrase"
 	if hasOwnPassphrase(w.View, nil) {
 		passphrase = "the passphrase in " + storagekind.ClusterPassphrase
 	}
-	w.Warn("this is the first backup target, so projects and the cluster's own state get nightly backups. No backup can be restored unless you keep these outside the cluster: "+
+	w.Warn("this is the first backup target for all namespaces, so projects and the cluster's own state get nightly backups. No backup can be restored unless you keep these outside the cluster: "+
 		"the location, the items of variable %s, and %s", target.GetCredentials(), passphrase)
 }
