@@ -95,7 +95,7 @@ func (x inventory) volume(v *berthv1.Volume) subject {
 		Effective: x.rules.Volume(v), kind: kindVolume, namespace: v.GetNamespace(), name: v.GetName(), id: v.GetState().GetId(),
 		fault: v.GetState().GetBackupError(), volume: v,
 	}
-	s.due = x.rules.VolumeDue(v, s.Effective)
+	s.due = x.latest.dueSince(s.id, x.rules.VolumeDue(v, s.Effective), v.GetState().GetLastBackup() != nil)
 	return s
 }
 
@@ -141,6 +141,7 @@ func (x inventory) vm(job *berthv1.Job, policy backuprules.Effective, vm *volume
 		s.alloc = vm.Alloc
 	}
 	if !policy.Scheduled() {
+		s.due = x.latest.dueSince(s.id, time.Time{}, false) // a later policy starts over
 		return s
 	}
 	// Allocations are replaced, which must not postpone the first backup.
@@ -156,5 +157,8 @@ func (x inventory) vm(job *berthv1.Job, policy backuprules.Effective, vm *volume
 		from = from.Add(stoppedInterval)
 	}
 	s.due = x.rules.Due(policy, created.AsTime(), from)
+	if x.latest.listed(s.namespace, policy.Policy.GetTarget()) { // otherwise the VM may have backups
+		s.due = x.latest.dueSince(s.id, s.due, !s.newest.IsZero())
+	}
 	return s
 }

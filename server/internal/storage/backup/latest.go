@@ -30,6 +30,8 @@ type latestBackups struct {
 	mu       sync.Mutex
 	byVM     map[string]latestBackup
 	listings map[repository]listing
+	// firstDue has the time at which the leader first saw that data without a backup was due, by subject.id.
+	firstDue map[string]time.Time
 	// list starts a listing, and does not wait. It is nil on a follower.
 	list func(repository)
 }
@@ -103,6 +105,32 @@ func (l *latestBackups) awaits(namespace, target string) bool {
 	return !x.answered && time.Since(x.requested) < listTimeout
 }
 
+// listed reports whether a listing of a namespace's backups at a target has succeeded.
+func (l *latestBackups) listed(namespace, target string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.listings[repository{namespace, target}].answered
+}
+
+// dueSince returns due, which is zero without a schedule. For data without a backup, the result is no earlier than
+// the leader's first notice of it, because the policy may be much newer than the data.
+func (l *latestBackups) dueSince(id string, due time.Time, backedUp bool) time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if due.IsZero() || backedUp {
+		delete(l.firstDue, id)
+		return due
+	}
+	first, known := l.firstDue[id]
+	if now := time.Now(); !known && l.list != nil && !now.Before(due) {
+		first, l.firstDue[id] = now, now
+	}
+	if first.After(due) {
+		return first
+	}
+	return due
+}
+
 // get returns what has happened to a VM's backups since a time.
 func (l *latestBackups) get(vm string, since time.Time) latestBackup {
 	l.mu.Lock()
@@ -174,6 +202,7 @@ func (l *latestBackups) reset(list func(repository)) {
 	if l.byVM, l.listings, l.list = nil, map[repository]listing{}, list; list != nil {
 		l.byVM = map[string]latestBackup{}
 	}
+	l.firstDue = map[string]time.Time{}
 }
 
 // runListings performs the requested listings until ctx is cancelled. A hung target delays only its own.

@@ -164,3 +164,20 @@ func TestVMIsLateAfterElection(t *testing.T) {
 		l.expect(t, nil)
 	})
 }
+
+func TestOldDataIsNotLateForANewPolicy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &scheduleLab{Service: &Service{Host: &feature.Host{Backend: &rpc.Backend{Store: state.New()}}}}
+		l.latest.reset(func(repository) {})
+		l.update(func(tx *state.Tx) {
+			tx.PutNamespace(&berthv1.Namespace{Name: "lab"})
+			tx.PutVolume(&berthv1.Volume{Namespace: "lab", Name: "data", Spec: &berthv1.VolumeSpec{}, State: &berthv1.VolumeState{Id: "v"}, CreateTime: timestamppb.Now()})
+		})
+		l.set("backup_target", "", &berthv1.BackupTarget{})
+		time.Sleep(200 * 24 * time.Hour)
+		l.set("workload_defaults", "lab", &berthv1.WorkloadDefaults{Backup: &berthv1.BackupPolicy{Target: "default", Schedule: "0 2 * * *"}})
+		l.expect(t, nil)
+		time.Sleep(4 * time.Hour)
+		l.expect(t, nil, "lab has been due for a backup for 4 h")
+	})
+}
