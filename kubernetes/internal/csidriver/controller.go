@@ -105,7 +105,7 @@ func (c *Controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 	switch has := v.GetSpec(); {
 	case err != nil:
 		return nil, err
-	case !fits(has.GetSizeMib(), q.GetCapacityRange()) || has.GetPool() != spec.GetPool() || has.GetEncrypted() != spec.GetEncrypted() || has.GetContent() != spec.GetContent():
+	case !fits(has.GetSizeMib(), q.GetCapacityRange()) || has.GetPool() != cmp.Or(spec.GetPool(), has.GetPool()) || has.GetEncrypted() != spec.GetEncrypted() || has.GetContent() != spec.GetContent():
 		return nil, status.Errorf(codes.AlreadyExists, "volume %s exists with other settings", name)
 	case v.GetStatus() != berthv1.Volume_ready:
 		return nil, status.Errorf(codes.Aborted, "volume %s is %s: %s", name, v.GetStatus(), v.GetStatusReason())
