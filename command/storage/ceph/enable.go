@@ -20,6 +20,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// defaultPoolLevel is the feature level of StoragePool.default.
+const defaultPoolLevel = 5
+
 // enableRun is one `berth storage enable`.
 type enableRun struct {
 	*app
@@ -69,6 +72,10 @@ func (r *enableRun) run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	version, err := c.Status.GetVersion(ctx, &berthv1.GetVersionRequest{})
+	if err != nil {
+		return err
+	}
 	if err := setCeph(ctx, c, stored, p.spec, true); err != nil { // before any disk is wiped
 		return err
 	}
@@ -79,11 +86,16 @@ func (r *enableRun) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if !exists {
-		spec := resource.Encode(&berthv1.StoragePool{Rbd: &berthv1.RBDPool{Ceph: storagekind.Ceph.FixedName}, Default: true})
+		isDefault := version.GetClusterFeatureLevel() >= defaultPoolLevel
+		spec := resource.Encode(&berthv1.StoragePool{Rbd: &berthv1.RBDPool{Ceph: storagekind.Ceph.FixedName}, Default: isDefault})
 		if _, err := c.Resources.SetResource(ctx, &berthv1.SetResourceRequest{Kind: storagekind.StoragePool.Name, Name: pool, Spec: spec, Check: true}); err != nil {
 			return err
 		}
-		r.Printf("New volumes, VMs and packs go to the pool %s unless they name another. Existing ones stay where they are.\n", pool)
+		if isDefault {
+			r.Printf("New volumes, VMs and packs go to the pool %s unless they name another. Existing ones stay where they are.\n", pool)
+		} else {
+			r.Printf("The pool %s is not the default, which needs feature level %d. Set default = true in it after the upgrade.\n", pool, defaultPoolLevel)
+		}
 	}
 	if r.detach {
 		r.Printf("Declared the Ceph cluster and the storage pool %s. Follow them with: berth storage status\n", pool)

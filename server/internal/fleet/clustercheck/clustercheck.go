@@ -31,6 +31,8 @@ const (
 	// keptReports is the number of finished checks that are kept. Older ones stay, up to maxReports, while they have
 	// the latest failure of a node.
 	keptReports, maxReports = 20, 100
+	// hostsOnlyLevel is the feature level of ClusterCheck.hosts_only.
+	hostsOnlyLevel = 5
 )
 
 // Volumes is the part of the storage feature that the tests of pools and backups use.
@@ -60,8 +62,9 @@ func (c *Controller) Run(ctx context.Context) {
 // Require returns the report of the check with a name, and first creates that check for one node if it is missing.
 func (c *Controller) Require(ctx context.Context, name, node string) (*berthv1.ClusterCheckStatus, error) {
 	ref := fleetkind.ClusterCheck.Ref("", name)
-	if c.Store.View().Resource(ref) == nil {
-		if _, err := c.Core.WriteResource(ctx, ref, &berthv1.ClusterCheck{Nodes: []string{node}, HostsOnly: true}, new(uint64), nil); err != nil {
+	if view := c.Store.View(); view.Resource(ref) == nil {
+		spec := &berthv1.ClusterCheck{Nodes: []string{node}, HostsOnly: view.FeatureLevel() >= hostsOnlyLevel}
+		if _, err := c.Core.WriteResource(ctx, ref, spec, new(uint64), nil); err != nil {
 			return nil, err
 		}
 	}
