@@ -65,7 +65,7 @@ func WarnJobDisks(a *cli.App, job *berthv1.Job, verb string) {
 func warnReplacedByEntry(ctx context.Context, a *cli.App, c *client.Client, id, to string) {
 	bin, _ := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
 	i := slices.IndexFunc(bin.GetDisks(), func(d *berthv1.RetainedDisk) bool { return strings.HasPrefix(d.GetId(), id) })
-	if i < 0 {
+	if i < 0 || bin.GetDisks()[i].GetDeleteTime() != nil {
 		return
 	}
 	d := bin.GetDisks()[i]

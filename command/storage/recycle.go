@@ -16,14 +16,14 @@ import (
 
 // RecycleCommands returns `berth recycle`.
 func RecycleCommands(a *cli.App) *cobra.Command {
-	return a.Group("recycle", "List, restore and delete retained disks",
-		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle. Deleted volumes in pools are kept for 7 days.",
+	return a.Group("recycle", "List, restore and delete retained disks, and deleted VMs and volumes",
+		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle. Deleted VMs and volumes are kept for 7 days.",
 		recycleList(a), recycleRestore(a), recycleDelete(a))
 }
 
 func recycleList(a *cli.App) *cobra.Command {
 	var disks bool
-	cmd := a.Remote("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, c *client.Client, _ []string) error {
+	cmd := a.Remote("list", "List retained disks, and deleted VMs and volumes", "Also lists the stopped and purged jobs that set stateful.recycle. With -json or -t, prints only the jobs. Add -disks to print the disks instead.", func(ctx context.Context, c *client.Client, _ []string) error {
 		bin, err := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{})
 		if err != nil {
 			return err
@@ -67,9 +67,10 @@ func recycleList(a *cli.App) *cobra.Command {
 func recycleRestore(a *cli.App) *cobra.Command {
 	var w follow.WatchFlags
 	var to string
-	cmd := a.Remote("restore JOB|ID", "Restore a stopped job or a retained disk",
+	cmd := a.Remote("restore JOB|ID", "Restore a stopped job, a retained disk, or a deleted VM or volume",
 		"With JOB, runs the job's last version again, with its disks.\n"+
-			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The instance's current data is moved to the recycle bin.",
+			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The instance's current data is moved to the recycle bin. "+
+			"A deleted VM or volume gets its name back.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 			if problem.Is(err, problem.NotFound) || to != "" {
@@ -95,7 +96,7 @@ func recycleRestore(a *cli.App) *cobra.Command {
 }
 
 func recycleDelete(a *cli.App) *cobra.Command {
-	cmd := a.Remote("delete JOB|ID", "Delete a retained disk, or a stopped job with all its disks", "", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := a.Remote("delete JOB|ID", "Delete an item of the recycle bin, or a stopped job with all its disks", "", func(ctx context.Context, c *client.Client, args []string) error {
 		job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
 		if problem.Is(err, problem.NotFound) {
 			return deleteDisks(ctx, a, c, args[0])

@@ -3,6 +3,8 @@ package storage
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -20,7 +22,7 @@ const restoreTimeout = 24 * time.Hour
 
 func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) {
 	cli.Table[*berthv1.RetainedDisk]{
-		Columns: []ui.Column{{Title: "ID"}, {Title: "INSTANCE", Shrink: 12}, {Title: "DISK"}, {Title: "NODE"},
+		Columns: []ui.Column{{Title: "ID"}, {Title: "ITEM", Shrink: 12}, {Title: "DISK", Shrink: 8}, {Title: "NODE"},
 			{Title: "SIZE", Right: true}, {Title: "KEPT UNTIL"}, {Title: "REASON", Shrink: 12}},
 		Row: func(d *berthv1.RetainedDisk) []any {
 			expiry := "no expiry"
@@ -31,9 +33,36 @@ func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) {
 			if d.GetOrphaned() && d.GetCopiedTo() != "" {
 				reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 			}
-			return []any{ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason}
+			item := d.Instance()
+			if d.GetVm() != "" {
+				item = "vm/" + d.GetVm()
+			}
+			return []any{ui.ShortID(d.GetId()), item, disksOf(d), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason}
 		},
 	}.Print(a, disks)
+}
+
+// disksOf names the disks that an item holds.
+func disksOf(d *berthv1.RetainedDisk) string {
+	if d.GetVm() == "" {
+		return cmp.Or(d.GetDisk(), "all")
+	}
+	return cmp.Or(strings.Join(d.GetVolumes(), " "), "none")
+}
+
+// describeItem names the item with an ID or prefix for a question. It returns id if the namespace has none.
+func describeItem(ctx context.Context, c *client.Client, id string) string {
+	bin, _ := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{}) // the deletion needs no permission to list
+	for _, d := range bin.GetDisks() {
+		switch {
+		case !strings.HasPrefix(d.GetId(), id):
+		case d.GetVm() != "":
+			return fmt.Sprintf("VM %s with its volumes (%s)", d.GetVm(), disksOf(d))
+		case d.GetVolume() != "":
+			return "volume " + d.GetVolume()
+		}
+	}
+	return id
 }
 
 func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to string) error {
@@ -51,6 +80,10 @@ func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to strin
 		return err
 	}
 	return a.Show(r, func() {
+		if a.Warn(r.GetWarnings()); r.GetVm() != "" {
+			a.Printf("Recovered VM %s.\n", r.GetVm())
+			return
+		}
 		if r.GetVolume() != "" {
 			a.Printf("Restored volume %s.\n", r.GetVolume())
 			return
@@ -82,7 +115,7 @@ func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string)
 		return err
 	}
 	if len(ids) == 0 {
-		ids = []string{name}
+		ids, name = []string{name}, describeItem(ctx, c, name)
 	}
 	if err := a.Confirm("Permanently delete %s from the recycle bin?", name); err != nil {
 		return err

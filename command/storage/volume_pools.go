@@ -66,15 +66,17 @@ func volumeSnapshotCommands(a *cli.App) *cobra.Command {
 }
 
 func volumeRestore(a *cli.App) *cobra.Command {
+	var force bool
 	cmd := volumeLeaf(a, "restore NAME [NEW_NAME]", "Take a deleted volume out of the recycle bin",
 		"Pass a new name if another volume has taken the old one. To restore a backup, use `berth backup restore`.",
 		func(ctx context.Context, c berthv1.VolumeServiceClient, ref *berthv1.VolumeRef) error {
-			v, err := c.RestoreVolume(ctx, &berthv1.VolumeRef{Name: ref.GetName(), NewName: ref.GetItem()})
+			v, err := c.RestoreVolume(ctx, &berthv1.VolumeRef{Name: ref.GetName(), NewName: ref.GetItem(), Force: force})
 			if err != nil {
 				return err
 			}
 			return a.Report(v, "Restored volume %s.", v.GetName())
 		})
+	cmd.Flags().BoolVar(&force, "force", false, "take a disk away from its deleted VM; without its first disk, the VM cannot be recovered")
 	return a.WithOutput(cmd)
 }
 

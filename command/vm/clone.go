@@ -92,17 +92,19 @@ func vmClone(a *cli.App) *cobra.Command {
 
 func vmRecover(a *cli.App) *cobra.Command {
 	var f restoreFlags
+	var id string
 	cmd := a.Remote("recover NAME", "Recover a deleted VM from the recycle bin or from a backup",
-		"If the VM's host is lost, first delete the VM, and have an operator remove the host. For the VM of a job, use berth recycle restore or berth backup restore -job.",
+		"Recovers the VM that was last deleted under NAME. With -id, recovers that VM of berth recycle list as NAME; under a new name, it gets a new identity.\n"+
+			"If the VM's host is lost, first delete the VM, and have an operator remove the host. For the VM of a job, use berth recycle restore or berth backup restore -job.",
 		func(ctx context.Context, c *client.Client, args []string) (err error) {
 			if err := f.check(); err != nil {
 				return err
 			}
 			if vm, err := GetVM(ctx, c, args[0]); err == nil && vm.GetKind() != "job" { // RestoreVM reports other faults
 				return problem.New(problem.Exists, "", "VM %q already exists", args[0]).
-					WithRemedy("delete it first, or restore one of its own backups with: %s", Hint(a, "backup restore", vm))
+					WithRemedy("delete it first, recover a deleted VM under another name with -id, or restore one of its own backups with: %s", Hint(a, "backup restore", vm))
 			}
-			q := &berthv1.RestoreVMRequest{Name: args[0], Pool: f.pool, Stopped: f.stopped}
+			q := &berthv1.RestoreVMRequest{Name: args[0], RecycledId: id, Pool: f.pool, Stopped: f.stopped}
 			if f.backup != "" {
 				if q.Backup, err = storedVMBackup(ctx, a, c, args[0], &f); err != nil {
 					return err
@@ -111,7 +113,8 @@ func vmRecover(a *cli.App) *cobra.Command {
 			stream, err := c.VMs.RestoreVM(ctx, q)
 			return followNewVM(ctx, a, c, &f.vmWaitFlags, stream, err)
 		})
-	cmd.Example = "  berth vm recover db\n  berth vm recover db -backup latest"
+	cmd.Example = "  berth vm recover db\n  berth vm recover db-old -id 5f3a09c1\n  berth vm recover db -backup latest"
+	cmd.Flags().StringVar(&id, "id", "", "recover the deleted VM with this `ID` in berth recycle list")
 	f.register(a, cmd)
 	return cmd
 }
@@ -146,16 +149,19 @@ func vmTemplates(a *cli.App) *cobra.Command {
 }
 
 func vmTemplateCreate(a *cli.App) *cobra.Command {
+	var replace bool
 	from := &berthv1.ExportAllocRequest{}
 	cmd := byName.verb(a, "create", "NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.", &from.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			from.AllocId = args[0]
 			f := progress.New(a)
 			err := f.Follow(c.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
-				Name: args[1], Namespace: c.Namespace(), Private: true, Template: true,
+				Name: args[1], Namespace: c.Namespace(), Private: true, Template: true, CreateOnly: !replace,
 				Description: "template of " + cli.Named(a, args[0]), From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from},
 			}))
-			if err != nil {
+			if problem.Is(err, problem.Exists) {
+				return problem.From(err).WithRemedy("choose another name, or supersede that image with -replace")
+			} else if err != nil {
 				return err
 			}
 			return cli.ShowList(a, f.Images, func() {
@@ -163,6 +169,7 @@ func vmTemplateCreate(a *cli.App) *cobra.Command {
 			})
 		})
 	registerCopyFlags(cmd, from)
+	cmd.Flags().BoolVar(&replace, "replace", false, "if an image has the name, make the template its newest version")
 	return a.WithOutput(cmd)
 }
 

@@ -71,7 +71,7 @@ func exportCandidates(vm *berthv1.VMInfo) []string {
 func vmDelete(a *cli.App) *cobra.Command {
 	var detach, force bool
 	cmd := vmLeaf(a, "delete VM", "Delete a VM",
-		"Moves the VM's disks to the recycle bin with their snapshots, and releases its addresses. Attached volumes and backups remain. The VM of a job is deleted with its job.",
+		"Moves the VM to the recycle bin with its disks and snapshots, and releases its addresses. Attached volumes and backups remain. The VM of a job is deleted with its job.",
 		func(ctx context.Context, c *client.Client, vm *berthv1.VMInfo, _ []string) error {
 			remove, err := vmRemoval(ctx, c, vm)
 			if err != nil {
@@ -106,7 +106,7 @@ func vmDelete(a *cli.App) *cobra.Command {
 				if vm.GetKind() == "job" {
 					undo = " To get the disks back, run: " + a.Qualify(vm.GetNamespace(), "berth recycle list")
 				} else if recoverable(vm) {
-					undo = " To get the disks back, run: " + Hint(a, "recover", vm)
+					undo = " To get it back, run: " + Hint(a, "recover", vm)
 				}
 				a.Printf("%s %s.%s\n", verb, deletedWith(vm), undo)
 				for _, line := range remaining {
@@ -153,10 +153,10 @@ func leftovers(a *cli.App, vm *berthv1.VMInfo, task *berthv1.Task) (lines []stri
 	return lines
 }
 
-// recoverable reports whether a VM of the kind vm has a finished disk of its own, which keeps its definition.
+// recoverable reports whether deleting a VM of the kind vm moves it to the recycle bin.
 func recoverable(vm *berthv1.VMInfo) bool {
-	creating := vm.GetState() == berthv1.VMCreating || vm.GetState() == berthv1.VMRestoring && vm.GetRestore().GetPhase() == berthv1.RestoreStatus_creating
-	return !creating && !creationFailed(vm) && slices.ContainsFunc(vm.GetDisks(), func(d *berthv1.VMDiskInfo) bool { return !d.GetAttached() })
+	restoring := vm.GetState() == berthv1.VMRestoring && vm.GetRestore().GetPhase() == berthv1.RestoreStatus_creating
+	return !restoring && !slices.Contains([]string{berthv1.VMCreating, berthv1.VMImporting}, vm.GetState()) && !creationFailed(vm)
 }
 
 // creationFailed reports whether the disks of a new VM cannot be created.

@@ -224,6 +224,13 @@ test("undelete a VM", async ({ page }) => {
   await expect(deleted.locator("tbody tr")).toHaveText([/^copy/]);
   await shot(page, "vms-deleted");
 
+  // The recycle bin has the VM as one item, and names the volume.
+  await page.getByRole("link", { name: "Recycle bin" }).click();
+  await expect(row(page, "VM copy")).toContainText("copy.root, copy.data");
+  await expect(row(page, "volume fresh.root")).toBeVisible();
+  await expect(row(page, "volume copy.root")).toHaveCount(0);
+  await page.goBack();
+
   await act(page, deleted, "Restore", (d) => d.getByLabel("Leave it stopped").check());
   await expect(header(page)).toContainText("copystopped");
   await expect(row(card(page, "Disks"), "copy.data")).toContainText("32 MiB");

@@ -125,7 +125,7 @@ wait $upgrade || fail "$(<"$LAB/upgrade.log")"
 cat "$LAB/upgrade.log"
 prints "^node/$(vms)$" eval 'kubectl get nodes -o name | paste -sd " "'
 until_true prints "\[\"$(vm_field "$(vms)" '{{index .addresses 0}}'):3[0-9]{4}\"\]" backends
-omits '\.root' berth recycle list || fail "the workers' disks use the quota"
+omits 'vm/' berth recycle list || fail "the workers' disks use the quota"
 
 say 'A load balancer without nodes drops their addresses'
 kubectl label nodes --all node.kubernetes.io/exclude-from-external-load-balancers=true
@@ -157,5 +157,5 @@ say 'The uninstallation deletes the VMs and the load balancers without an API se
 berth job stop k8s
 show tenant pack uninstall k8s -yes
 omits . vms || fail 'a VM remains'
-omits '\.root' berth recycle list || fail "the workers' disks use the quota"
+omits 'vm/' berth recycle list || fail "the workers' disks use the quota"
 until_true omits k8s berth get load_balancer

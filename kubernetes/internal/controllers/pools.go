@@ -37,7 +37,7 @@ type pools struct {
 	wake chan struct{}
 
 	mu sync.Mutex
-	// discarded maps the ID of each disk to destroy to its worker's name.
+	// discarded maps the root disk's ID of each worker to destroy to the worker's name.
 	discarded map[string]string
 }
 

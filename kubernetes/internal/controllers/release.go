@@ -34,21 +34,19 @@ func (p *pools) release(ctx context.Context) (pending []string, err error) {
 	return pending, err
 }
 
-// deleteWorker deletes a VM, and marks its own disks for destroyDisks.
+// deleteWorker deletes a VM, and marks it for destroyDisks. In the recycle bin, a VM has the ID of its root disk.
 func (p *pools) deleteWorker(ctx context.Context, name string) error {
-	for _, disk := range []string{vmkind.RootDisk, "_state"} {
-		v, err := p.API.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: name + "." + disk, Consistent: true})
-		if id := v.GetState().GetId(); id != "" {
-			p.discarded[id] = name
-		} else if err != nil && !problem.Is(err, problem.NotFound) {
-			return err
-		}
+	v, err := p.API.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: name + "." + vmkind.RootDisk, Consistent: true})
+	if id := v.GetState().GetId(); id != "" {
+		p.discarded[id] = name
+	} else if err != nil && !problem.Is(err, problem.NotFound) {
+		return err
 	}
 	return deleteResource(ctx, p.API, vmkind.VM.Name, name)
 }
 
-// destroyDisks removes the marked disks from the recycle bin, where they would count against the quota.
-// A disk expires there instead if its host is down, or if this process restarts first.
+// destroyDisks removes the marked VMs from the recycle bin, where their disks would count against the quota.
+// A VM expires there instead if its host is down, or if this process restarts first.
 func (p *pools) destroyDisks(ctx context.Context, inv *inventory) {
 	for id, worker := range p.discarded {
 		if vm := inv.vms[worker]; vm != nil {

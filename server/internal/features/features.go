@@ -90,6 +90,7 @@ func New(h *feature.Host, c Config) *Set {
 	s.Fleet.StorageRisk, s.Fleet.Checks.Volumes = hostStorage.StopRisk, s.Storage.Volumes
 	settings := vm.Settings{Host: h}
 	s.Storage.Settings, s.Storage.Volumes.Redefine = settings, settings.Redefine
+	s.Storage.RecoverVM = vm.Bin{Host: h}.Recover
 	s.OnDemandOVN = network.OnDemand{Host: h, Check: c.OnDemandOVN}
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)

@@ -30,10 +30,13 @@ func (s imageService) MoveImage(ctx context.Context, q *berthv1.MoveImageRequest
 		return nil, errNoImage(q.GetName())
 	}
 	for _, i := range moved {
-		others := slices.DeleteFunc(jobsOf(view, i), func(job string) bool { return to == "" || strings.HasPrefix(job, to+"/") })
+		if of := slices.DeleteFunc(diskOf(view, i), func(name string) bool { return name == q.GetName() }); len(of) > 0 {
+			return nil, errIsDisk(i, of, "move")
+		}
+		others := slices.DeleteFunc(append(jobsOf(view, i), deletedVMsOf(view, i)...), func(job string) bool { return to == "" || strings.HasPrefix(job, to+"/") })
 		if len(others) > 0 {
-			return nil, problem.New(problem.Conflict, "name", "image %s is in use by jobs of other namespaces: %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), others...), ", ")).
-				WithRemedy("stop those jobs first")
+			return nil, problem.New(problem.Conflict, "name", "image %s is in use by jobs or deleted VMs of other namespaces: %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), others...), ", ")).
+				WithRemedy("stop those jobs first, and remove those VMs from the recycle bin")
 		}
 	}
 	// One registration per version, oldest first, keeps the versions in order.

@@ -50,6 +50,8 @@ func (f *inFlight) add(namespace string, n int64) int64 {
 type Upload struct {
 	// ExpireUnused deletes a namespace's images after unusedLifetime, unless a job has used them.
 	ExpireUnused bool
+	// CreateOnly refuses the names that existing images have, instead of superseding those.
+	CreateOnly bool
 
 	a         *Service
 	namespace *berthv1.Namespace // nil for shared images
@@ -160,6 +162,11 @@ func (u *Upload) Register(ctx context.Context, all ...*berthv1.Image) ([]*berthv
 	if u.namespace != nil && !u.ExpireUnused && slices.ContainsFunc(all, imagequota.IsClone) {
 		return nil, problem.New(problem.Invalid, "name", `in a namespace, image names that start with "clone-" are reserved for the disks of clones`).WithRemedy("choose another name")
 	}
+	for _, i := range all {
+		if err := u.CheckName(i.GetName()); err != nil {
+			return nil, err
+		}
+	}
 	cmd, wanted := u.registration(all), map[string]bool{}
 	if err := imagequota.Check(u.a.Store.View(), cmd); err != nil { // before a committed file occupies the disk
 		return nil, err
@@ -184,12 +191,21 @@ func (u *Upload) Register(ctx context.Context, all ...*berthv1.Image) ([]*berthv
 			return nil, err
 		}
 	}
-	for _, i := range all {
+	// A template is retired first, because it keeps its disks.
+	for _, i := range slices.SortedStableFunc(slices.Values(all), func(a, b *berthv1.Image) int { return len(b.GetExtraDisks()) - len(a.GetExtraDisks()) }) {
 		if err := u.a.retire(ctx, i.GetNamespace(), i.GetName()); err != nil {
 			u.a.Log.Warn("cannot delete the old versions of an image", "namespace", i.GetNamespace(), "image", i.GetName(), "error", err)
 		}
 	}
 	return stored, nil
+}
+
+// CheckName returns an error if CreateOnly refuses a name.
+func (u *Upload) CheckName(name string) error {
+	if !u.CreateOnly {
+		return nil
+	}
+	return imagequota.CheckFree(u.a.Store.View().ResolveImage(u.namespace.GetName(), name))
 }
 
 // register commits a registration.
@@ -200,7 +216,7 @@ func (a *Service) register(ctx context.Context, cmd *berthv1.ImageRegistered) er
 
 // registration assigns the images to their owner, and returns their log entry.
 func (u *Upload) registration(all []*berthv1.Image) *berthv1.ImageRegistered {
-	cmd := &berthv1.ImageRegistered{Image: all[len(all)-1], Others: all[:len(all)-1], NamespaceId: u.namespace.GetId(), MaxMib: u.maxMiB()}
+	cmd := &berthv1.ImageRegistered{Image: all[len(all)-1], Others: all[:len(all)-1], NamespaceId: u.namespace.GetId(), MaxMib: u.maxMiB(), CreateOnly: u.CreateOnly}
 	if u.namespace != nil && (!u.operator || !u.ExpireUnused) {
 		cmd.MaxCount = securitykind.MaxCount(u.limits, "image")
 	}

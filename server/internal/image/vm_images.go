@@ -26,8 +26,7 @@ import (
 	"github.com/berthd/berth/server/internal/security/acl"
 )
 
-// retainedVersions is how many versions of an image are kept on import, in addition to those that jobs
-// use.
+// retainedVersions is how many versions of an image are kept on import, in addition to those that are needed.
 const retainedVersions = 3
 
 // imageService manages the cluster's images.
@@ -83,7 +82,7 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 
 // importFile checks, stores and registers a complete upload.
 func (u *Upload) importFile(ctx context.Context, image *berthv1.Image, in *imagestore.Incoming) (*berthv1.Image, error) {
-	image.ExtraDisks, image.Template = nil, nil // output only
+	image.ExtraDisks, image.Template, image.DiskOf, image.Missing = nil, nil, nil, false // output only
 	var all []*berthv1.Image
 	var err error
 	if diskimage.NeedsUnpacking(in, in.Size(), diskimage.Format(image.GetFormat())) {
@@ -150,13 +149,13 @@ func describeAs(image *berthv1.Image, in *imagestore.Incoming, info *diskimage.I
 	return nil
 }
 
-// retire deletes the oldest versions of an image, except those that jobs use.
+// retire deletes the oldest versions of an image, except those that are needed.
 func (a *Service) retire(ctx context.Context, namespace, name string) error {
 	view := a.Store.View()
 	kept := 0
 	var old []string
 	for i := range view.ImageVersions(namespace, name) {
-		if kept++; kept > retainedVersions && len(jobsOf(view, i)) == 0 {
+		if kept++; kept > retainedVersions && !needed(view, i) {
 			old = append(old, i.GetDigest())
 		}
 	}
@@ -205,10 +204,11 @@ func pageOfImages(view *state.View, namespace string, p *rpc.Pager[*berthv1.Imag
 	}
 }
 
-// withNewest returns a copy of a stored image in which Newest is set.
+// withNewest returns a copy of a stored image with the fields that only responses have.
 func withNewest(view *state.View, i *berthv1.Image) *berthv1.Image {
 	c := proto.CloneOf(i)
 	c.Newest = view.ImageIn(i.GetNamespace(), i.GetName()) == i
+	c.DiskOf, c.Missing = diskOf(view, i), lacksDisk(view, i)
 	return c
 }
 
@@ -280,31 +280,47 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 	}
 	_, digest, pinned := strings.Cut(q.GetName(), "@")
 	cmd := &berthv1.ImageDeleted{Namespace: found.GetNamespace(), Name: found.GetName()}
-	var disks, kept []*berthv1.ImageDisk // of the deleted templates, and of the other versions
+	var disks []*berthv1.ImageDisk // of the deleted templates
 	for i := range view.ImageVersions(found.GetNamespace(), found.GetName()) {
 		if pinned && i.GetDigest() != digest {
-			kept = append(kept, i.GetExtraDisks()...)
 			continue
 		}
 		if i.GetTemplate() != nil {
 			disks = append(disks, i.GetExtraDisks()...)
 		}
-		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
-			p := problem.New(problem.Conflict, "name", "image %s is in use by %s", i.Ref(), strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), jobs...), ", "))
-			if i.GetFormat() == "iso" {
-				return nil, p.WithRemedy("eject it with berth vm iso eject or remove it from the VMs' settings, or use -force, after which they cannot start")
-			}
-			return nil, p.WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
+		if err := checkDeletable(ctx, view, i, q.GetForce()); err != nil {
+			return nil, err
 		}
 		cmd.Digests = append(cmd.Digests, i.GetDigest())
 	}
 	err = s.a.deleteImages(ctx, cmd)
 	for _, d := range disks {
 		view = s.a.Store.View()
-		i, shared := view.ImageIn(found.GetNamespace(), d.GetImage()), slices.ContainsFunc(kept, func(k *berthv1.ImageDisk) bool { return k.GetImage() == d.GetImage() })
-		if err == nil && i != nil && !shared && len(jobsOf(view, i)) == 0 {
+		if i := view.ImageIn(found.GetNamespace(), d.GetImage()); err == nil && i != nil && !needed(view, i) {
 			err = s.a.deleteImages(ctx, &berthv1.ImageDeleted{Namespace: i.GetNamespace(), Name: i.GetName(), Digests: []string{i.GetDigest()}})
 		}
 	}
 	return &berthv1.DeleteImageResponse{Digests: cmd.GetDigests()}, err
+}
+
+// checkDeletable refuses an image that is needed. force does not apply to the disk of a template.
+func checkDeletable(ctx context.Context, view *state.View, i *berthv1.Image, force bool) error {
+	if of := diskOf(view, i); len(of) > 0 {
+		return errIsDisk(i, of, "delete")
+	}
+	list := func(names []string) string {
+		return strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), names...), ", ")
+	}
+	if jobs := jobsOf(view, i); len(jobs) > 0 && !force {
+		p := problem.New(problem.Conflict, "name", "image %s is in use by %s", i.Ref(), list(jobs))
+		if i.GetFormat() == "iso" {
+			return p.WithRemedy("eject it with berth vm iso eject or remove it from the VMs' settings, or use -force, after which they cannot start")
+		}
+		return p.WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
+	}
+	if vms := deletedVMsOf(view, i); len(vms) > 0 && !force {
+		return problem.New(problem.Conflict, "name", "image %s is in a drive of the deleted VM %s", i.Ref(), list(vms)).
+			WithRemedy("remove the VM from the recycle bin, or use -force, after which it is recovered with an empty drive")
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
@@ -78,6 +79,9 @@ func onRetainedDisk() permit.Rule {
 			if _, err := c.AuthorizeAlloc(ctx, req, acl.Storage); err != nil {
 				return err
 			}
+		}
+		if _, restores := req.(*berthv1.RestoreRetainedDiskRequest); restores && disk.GetVm() != "" {
+			return c.Require(acl.Storage|acl.Submit, disk.GetNamespace(), "")
 		}
 		return c.Require(acl.Storage, cmp.Or(disk.GetNamespace(), rpc.AnyNamespace), "")
 	})

@@ -12,10 +12,9 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/lineage"
-	"github.com/berthd/berth/server/internal/storage/volumes"
 )
 
-// recycleService serves the recycle bin. Agents own its content and report it with their node.
+// recycleService serves the recycle bin. Agents own the disks of jobs in it, and report them with their node.
 type recycleService struct {
 	berthv1.UnimplementedRecycleServiceServer
 	a *Service
@@ -47,9 +46,9 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 			resp.Disks = append(resp.Disks, d)
 		}
 	}
-	for _, v := range volumes.Bin(view, strings.TrimSuffix(ns, rpc.AnyNamespace)) {
-		if node == nil || node.GetId() == v.GetNodeId() {
-			resp.Disks = append(resp.Disks, retainedVolume(v))
+	for _, d := range binItems(view, strings.TrimSuffix(ns, rpc.AnyNamespace)) {
+		if node == nil || node.GetId() == d.GetNodeId() {
+			resp.Disks = append(resp.Disks, d)
 		}
 	}
 	return resp, nil
@@ -62,11 +61,7 @@ func ErrNoRetainedDisk(idPrefix string) error {
 
 // FindRetained returns the disk with the given id or unique prefix.
 func FindRetained(view *state.View, idPrefix string) (*berthv1.RetainedDisk, error) {
-	found := lineage.Retained(view)
-	for _, v := range volumes.Bin(view, "") {
-		found = append(found, retainedVolume(v))
-	}
-	found = slices.DeleteFunc(found, func(d *berthv1.RetainedDisk) bool {
+	found := slices.DeleteFunc(append(lineage.Retained(view), binItems(view, "")...), func(d *berthv1.RetainedDisk) bool {
 		return len(idPrefix) < rpc.MinPrefix || !strings.HasPrefix(d.GetId(), idPrefix)
 	})
 	switch {
@@ -84,8 +79,8 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 	if err != nil {
 		return nil, err
 	}
-	if d.GetVolume() != "" {
-		return s.restoreVolume(ctx, d, q.GetAllocId())
+	if d.GetDeleteTime() != nil {
+		return s.restoreItem(ctx, d, q.GetAllocId())
 	}
 	head, err := restoreTarget(view, d, q.GetAllocId())
 	if err == nil {
@@ -176,9 +171,8 @@ func (s recycleService) DeleteRetainedDisk(ctx context.Context, q *berthv1.Delet
 	if err != nil {
 		return nil, err
 	}
-	if v, _ := volumes.FindDeleted(view, d.GetNamespace(), d.GetVolume(), d.GetId()); v != nil {
-		_, err := s.a.Volumes.Delete(ctx, v, true, false)
-		return &berthv1.DeleteRetainedDiskResponse{}, err
+	if d.GetDeleteTime() != nil {
+		return &berthv1.DeleteRetainedDiskResponse{}, s.destroyItem(ctx, view, d)
 	}
 	owner := view.Alloc(d.GetId())
 	claim := lineage.NewIndex(view).Claim(owner)

@@ -18,8 +18,10 @@ import (
 type Service struct {
 	*feature.Host
 	Volumes *volumes.Manager
-	// Settings must be set before the service is used.
-	Settings    VMSettings
+	// Settings and RecoverVM must be set before the service is used.
+	Settings VMSettings
+	// RecoverVM takes a deleted VM out of the recycle bin.
+	RecoverVM   func(ctx context.Context, namespace, name, id string) (warnings []string, _ error)
 	volumeLocks volumeLocks
 }
 

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
@@ -116,27 +115,6 @@ func checkInstanceVolumes(ctx context.Context, s *feature.Submission) error {
 	}
 	return problem.New(problem.Exhausted, "namespace", "the job's per_instance volumes would exceed the limit of %d volumes in namespace %q", *limit, namespace).
 		WithRemedy("lower the count, delete volumes, or ask an operator to raise max_count in the namespace's limits")
-}
-
-// retainedVolume returns a deleted volume as an entry of the recycle bin.
-func retainedVolume(v *berthv1.Volume) *berthv1.RetainedDisk {
-	reason := "the volume was deleted"
-	if v.GetStatus() == berthv1.Volume_deleting {
-		reason = cmp.Or(v.GetStatusReason(), "the volume is being destroyed")
-	}
-	return &berthv1.RetainedDisk{
-		Id: v.GetState().GetId(), Namespace: v.GetNamespace(), Volume: volumerules.Name(v), Pool: v.GetState().GetPool(), NodeId: v.GetNodeId(), NodeName: v.GetNodeName(),
-		Reason: reason, Bytes: volumerules.Footprint(v) << 20, CreateTime: v.GetCreateTime(), ExpireTime: v.GetState().GetExpireTime(),
-	}
-}
-
-// restoreVolume serves RestoreRetainedDisk for a deleted volume.
-func (s recycleService) restoreVolume(ctx context.Context, d *berthv1.RetainedDisk, allocID string) (*berthv1.RestoreRetainedDiskResponse, error) {
-	if allocID != "" {
-		return nil, problem.New(problem.Invalid, "alloc_id", "a volume is restored under its name, not to an allocation")
-	}
-	_, err := volumeService{a: s.a}.RestoreVolume(ctx, &berthv1.VolumeRef{Namespace: d.GetNamespace(), Name: d.GetVolume(), Item: d.GetId()})
-	return &berthv1.RestoreRetainedDiskResponse{Volume: d.GetVolume()}, err
 }
 
 // checkUnsizedVolume refuses a volume without a size if the limits forbid those.

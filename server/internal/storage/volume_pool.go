@@ -116,7 +116,7 @@ func (s volumeService) RestoreVolume(ctx context.Context, q *berthv1.VolumeRef) 
 	if err := checkVolumeCount(ctx, view, rpc.NamespaceOf(q)); err != nil {
 		return nil, err
 	}
-	return s.describe(s.a.Volumes.Restore(ctx, v, q.GetNewName()))
+	return s.describe(s.a.Volumes.Restore(ctx, v, q.GetNewName(), q.GetForce()))
 }
 
 func (s volumeService) operate(ctx context.Context, q *berthv1.VolumeRef, action berthv1.VolumeOperation_Action) (*berthv1.Volume, string, error) {

@@ -39,7 +39,7 @@ func (s volumeService) ListVolumes(ctx context.Context, q *berthv1.ListVolumesRe
 	return rpc.Read(ctx, s.a.Backend, q, volumeTopics, func(view *state.View) (*berthv1.ListVolumesResponse, error) {
 		all := slices.AppendSeq(hostVolumes(view), volumerules.Live(view, namespace))
 		if q.GetDeleted() {
-			all = volumes.Bin(view, namespace)
+			all = deletedVolumes(view, namespace)
 		}
 		all = slices.DeleteFunc(all, func(v *berthv1.Volume) bool {
 			return !strings.HasPrefix(v.GetName(), p.Prefix) || volumeKey(v) < p.From

@@ -36,6 +36,8 @@ type origin struct {
 	capture *berthv1.CaptureImagesRequest
 	// same is set if the new VM replaces the original, and recycled if it takes its volumes from the recycle bin.
 	same, recycled bool
+	// holder is the record in the recycle bin that stores the definition, or nil.
+	holder *berthv1.Volume
 }
 
 // creation is a request for a new VM.
@@ -175,12 +177,14 @@ func (s *service) RestoreVM(q *berthv1.RestoreVMRequest, stream copyFrames) (err
 	}
 	var o *origin
 	switch {
+	case q.GetBackup() != nil && q.GetRecycledId() != "":
+		err = problem.New(problem.Invalid, "recycled_id", "a VM comes either from a backup or from the recycle bin")
 	case q.GetBackup() != nil:
 		o, err = c.backupOrigin(ctx, q)
 	case q.GetPool() != "":
 		err = problem.New(problem.Invalid, "pool", "the volumes in the recycle bin stay in their pools").WithRemedy("omit the pool, and move the disks afterwards")
 	default:
-		o, err = recycledOrigin(s.Store.View(), c.namespace, c.name)
+		o, err = c.recycledOrigin(q.GetRecycledId())
 	}
 	if err == nil {
 		_, err = c.create(ctx, o, true)
@@ -224,25 +228,6 @@ func (c creation) backupOrigin(ctx context.Context, q *berthv1.RestoreVMRequest)
 			return nil, problem.New(problem.Invalid, "pool", "the disks of backup %s cannot become volumes, because it is not at a backup target", b.GetId()).WithRemedy("omit the pool")
 		}
 		o.capture = &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Backup{Backup: ref}, Description: "disks of a backup"}
-	}
-	return o, nil
-}
-
-// recycledOrigin returns the VM that was last deleted under a name.
-func recycledOrigin(view *state.View, namespace, name string) (*origin, error) {
-	var last *berthv1.VolumeState
-	for v := range view.VolumesWithPrefix(namespace, name+".") {
-		if x := v.GetState(); volumerules.Deleted(v) && x.GetDeletedVm() != nil && x.GetDeleteTime().AsTime().After(last.GetDeleteTime().AsTime()) {
-			last = x
-		}
-	}
-	o := &origin{resource: &berthv1.Resource{}, volumes: map[string]*berthv1.VolumeSpec{}, same: true, recycled: true}
-	if proto.Unmarshal(last.GetDeletedVm(), o.resource) != nil || o.resource.GetName() != name {
-		return nil, problem.New(problem.NotFound, "name", "the recycle bin has no VM %.80q", name).
-			WithRemedy("for the VM of a job, see %s; otherwise restore a backup with %s -backup latest %s", problem.Command("berth recycle list"), problem.Command("berth vm recover"), name)
-	}
-	for _, disk := range vmkind.VMResolved(o.resource).GetDisks() {
-		o.volumes[strings.TrimPrefix(disk.GetName(), stateDisk)] = disk.GetVolume()
 	}
 	return o, nil
 }

@@ -39,7 +39,9 @@ func (c creation) createResource(ctx context.Context, o *origin, dryRun bool) ([
 	})
 	if err == nil && !dryRun {
 		seed.r = resp.GetResource()
-		err = c.awaitVolumes(ctx, seed)
+		if err = c.awaitVolumes(ctx, seed); err == nil {
+			c.dropDefinition(ctx, o.holder)
+		}
 	}
 	return append(warnings, resp.GetWarnings()...), err
 }
@@ -86,7 +88,7 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 		switch {
 		case volumerules.IsRecovery(disk) && !o.recycled:
 			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
-		case block.GetVolume() != "" && (o.same || block.GetReadOnly()) && volumerules.Find(view, c.namespace, block.GetVolume()) != nil:
+		case block.GetVolume() != "" && (o.same || o.recycled || block.GetReadOnly()) && volumerules.Find(view, c.namespace, block.GetVolume()) != nil:
 			if !block.GetReadOnly() && !o.recycled {
 				warnings = append(warnings, "the attached volume "+block.GetVolume()+" keeps its current content")
 			}
@@ -96,11 +98,16 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 				own.RecycledId = from.resolved.Disk(name).GetRecycledId()
 			}
 			fitBlock(block, volume)
+		case name == vmkind.RootDisk && o.recycled:
+			return definition{}, nil, problem.New(problem.Conflict, "disks", "volume %s, which is the VM's root disk, no longer exists", block.GetVolume()).
+				WithRemedy("restore it first, with %s %s", problem.Command("berth volume restore"), block.GetVolume())
 		case name == vmkind.RootDisk:
 			return definition{}, nil, errNotCopied(name)
 		case name != stateDisk:
 			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
 			warnings = append(warnings, "the VM has no disk "+name+", because its content is not available")
+		case o.recycled && from.resolved.Disk(name) != nil:
+			warnings = append(warnings, "the VM has new UEFI variables and TPM state, because its state volume has left the recycle bin")
 		}
 	}
 	return definition{nil, spec, resolved}, warnings, nil

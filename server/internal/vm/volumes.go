@@ -10,7 +10,6 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -26,8 +25,6 @@ const (
 	// moveInterval spaces out the attempts to move a volume. A failed move restores the volume's old settings,
 	// which would otherwise start the next attempt immediately.
 	moveInterval = 5 * time.Minute
-	// maxRecord is the size in bytes up to which a volume's record safely fits in a log entry.
-	maxRecord = 56 << 10
 )
 
 // move identifies the attempts to move a volume to a pool.
@@ -143,7 +140,7 @@ func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ er
 				WithRemedy("remove the disk, or attach a restored volume in its place")
 		case disk.GetRecycledId() != "":
 			if stored = d.recycled(s.View, disk); stored == nil {
-				return nil, problem.New(problem.Conflict, "disks", "volume %s is no longer in the recycle bin", name).WithRemedy("restore the other volumes separately, or restore a backup")
+				return nil, problem.New(problem.Conflict, "disks", "volume %s is no longer in the recycle bin", name).WithRemedy("recover the VM again, or restore a backup")
 			}
 			next = proto.CloneOf(stored)
 			x := next.GetState()
@@ -314,34 +311,6 @@ func (s *service) putVolume(ctx context.Context, v *berthv1.Volume) error {
 	return controllers.Commit(ctx, s.Proposer, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_PoolVolumeChanged{PoolVolumeChanged: &berthv1.PoolVolumeChanged{Volume: v, CheckRevision: v.GetModifyRevision()}}
 	})
-}
-
-// keepDefinition stores a deleted VM's definition with its first volume. It omits the other disks that have no data.
-func (s *service) keepDefinition(ctx context.Context, d definition) error {
-	view, r, resolved := s.Store.View(), proto.CloneOf(d.r), proto.CloneOf(d.resolved)
-	// An incomplete copy must not hide an earlier VM of its name in the recycle bin.
-	if len(resolved.GetDisks()) == 0 || d.neverCreated(view) && resolved.GetDisks()[0].GetRecycledId() == "" {
-		return nil
-	}
-	first := d.volume(view, resolved.GetDisks()[0].GetName())
-	if first == nil || first.GetStatus() != berthv1.Volume_ready || first.GetState().GetDeletedVm() != nil || first.GetState().GetStandby() {
-		return nil
-	}
-	resolved.Disks = slices.DeleteFunc(resolved.Disks, func(disk *berthv1.VMOwnedDisk) bool {
-		v := cmp.Or(d.volume(view, disk.GetName()), d.recycled(view, disk)) // an interrupted recovery leaves some in the bin
-		disk.RecycledId = v.GetState().GetId()
-		return v == nil || v.GetStatus() != berthv1.Volume_ready
-	})
-	r.Status = &berthv1.ResourceStatus{Details: r.GetStatus().GetDetails()} // for its addresses
-	r.Resolved, first = resource.Encode(resolved), proto.CloneOf(first)
-	encoded, err := proto.Marshal(r)
-	if err != nil {
-		return err
-	}
-	if first.State.DeletedVm = encoded; proto.Size(first) > maxRecord {
-		return nil // its volumes can still be restored
-	}
-	return s.putVolume(ctx, first)
 }
 
 func waitingFor(activity, name string, v *berthv1.Volume) error {

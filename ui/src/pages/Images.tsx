@@ -49,6 +49,7 @@ function VMImages() {
                   <>
                     {i.name} {!i.newest && <Badge status="older" />} {i.template && <Badge status="template" />}{" "}
                     {i.missing && <Badge status="missing" />}
+                    {i.disk_of.length > 0 && <small> disk of {i.disk_of.join(", ")}</small>}
                   </>
                 ),
                 Namespace: (i) => i.namespace || "(shared)",
@@ -60,11 +61,12 @@ function VMImages() {
                 Description: (i) => i.description,
                 Actions: (i) => (
                   <div className="row">
-                    {i.newest && <Publish image={i} />}
+                    {i.newest && i.disk_of.length === 0 && <Publish image={i} />}
                     <Action
                       label="Delete"
                       tone="danger"
                       title={`Delete image ${i.name}?`}
+                      obstacle={i.disk_of.length > 0 && `It is a disk of ${i.disk_of.join(", ")}`}
                       need={i.namespace ? ["image-push", i.namespace] : ["image-write"]}
                       run={() =>
                         api.DELETE("/v1/images/{name}", {
@@ -77,7 +79,7 @@ function VMImages() {
                     >
                       <p>
                         The version imported on {time(i.import_time)} ({bytes(i.size)}) is permanently deleted from
-                        every server. This fails while a job uses it.
+                        every server. {i.template && i.extra_disks.length > 0 && "So are the images of its other disks. "}This fails while a job or a deleted VM uses it.
                       </p>
                     </Action>
                   </div>

@@ -90,10 +90,17 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 		ns.Quota.SharePercent = 0
 	}
 	ns.Members, ns.Template, ns.Scratch, ns.ImexChannel = nil, "", false, nil // the FSM keeps the stored ones
-	if q.GetDryRun() {
+	var err error
+	switch {
+	case q.GetCreateOnly() && s.a.store.View().Namespace(name) != nil:
+		err = problem.New(problem.Exists, "namespace.name", "namespace %q already exists", name).WithRemedy("choose another name")
+	case q.GetDryRun():
 		return ns, nil
+	case q.GetCreateOnly(): // this entry fails if the namespace exists by then
+		err = s.a.changeProject(ctx, &berthv1.ProjectChanged{Namespace: name, Settings: ns})
+	default:
+		_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceSet{NamespaceSet: ns} })
 	}
-	_, err := s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceSet{NamespaceSet: ns} })
 	if err != nil {
 		return nil, err
 	}

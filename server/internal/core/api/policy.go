@@ -25,10 +25,13 @@ func (s authService) SetPolicy(ctx context.Context, q *berthv1.SetPolicyRequest)
 	}
 	policy := proto.CloneOf(q.GetPolicy())
 	policy.Builtin = false
+	if q.GetCreateOnly() && s.a.store.View().Policy(policy.GetName()) != nil {
+		return nil, problem.New(problem.Exists, "policy.name", "policy %q already exists", policy.GetName()).WithRemedy("choose another name")
+	}
 	if q.GetDryRun() {
 		return policy, nil
 	}
-	if err := s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_SetPolicy{SetPolicy: policy}}); err != nil {
+	if err := s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_SetPolicy{SetPolicy: policy}, CreateOnly: q.GetCreateOnly()}); err != nil {
 		return nil, err
 	}
 	return acl.Find(policy.GetName(), s.a.store.View().Policy)

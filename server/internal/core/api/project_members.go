@@ -93,6 +93,16 @@ type memberPlan struct {
 	member   *berthv1.NamespaceMember
 	user     userSource // nil for a group
 	warnings []string
+	// createOnly refuses to change an existing member.
+	createOnly bool
+}
+
+// checkNew returns an error if the plan must not change old, which may be nil.
+func (p memberPlan) checkNew(old *berthv1.NamespaceMember) error {
+	if old == nil || !p.createOnly {
+		return nil
+	}
+	return problem.New(problem.Exists, old.GetKind(), "the %s is already a member, with the role %s", old.GetKind(), old.GetRole()).WithRemedy("change the member's role instead")
 }
 
 // planMember checks a request, and changes nothing. ns is nil for a project that is about to be created.
@@ -103,7 +113,10 @@ func (s projectService) planMember(ctx context.Context, ns *berthv1.Namespace, q
 		return p, err
 	}
 	old := tenancy.Member(ns, m.GetKind(), m.GetId())
-	m.Role, p.member = cmp.Or(m.GetRole(), old.GetRole(), tenancy.Developer), m
+	m.Role, p.member, p.createOnly = cmp.Or(m.GetRole(), old.GetRole(), tenancy.Developer), m, q.GetCreateOnly()
+	if err := p.checkNew(old); err != nil {
+		return p, err
+	}
 	if ns != nil {
 		if err := checkMemberChange(callFrom(ctx), ns, old, m); err != nil {
 			return p, err
@@ -155,6 +168,9 @@ func (s projectService) setMember(ctx context.Context, ns *berthv1.Namespace, p 
 	m.AddedBy = s.a.author(ctx)
 	err := s.changeMembers(ctx, ns, func(ns *berthv1.Namespace) (*berthv1.ProjectChanged, error) {
 		old := tenancy.Member(ns, m.GetKind(), m.GetId())
+		if err := p.checkNew(old); err != nil {
+			return nil, err
+		}
 		if old.GetRole() == m.GetRole() {
 			m = old
 			return nil, nil

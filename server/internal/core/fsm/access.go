@@ -20,6 +20,9 @@ func (a *applier) changeAccess(cmd *berthv1.AccessChanged) error {
 	case *berthv1.AccessChanged_RevokeToken:
 		return a.revokeToken(c.RevokeToken)
 	case *berthv1.AccessChanged_SetPolicy:
+		if name := c.SetPolicy.GetName(); cmd.GetCreateOnly() && a.Policy(name) != nil {
+			return problem.New(problem.Exists, "policy.name", "policy %q already exists", name).WithRemedy("choose another name")
+		}
 		a.PutPolicy(cloneWith(c.SetPolicy, func(p *berthv1.Policy) {
 			p.CreateRevision, p.ModifyRevision = cmp.Or(a.Policy(p.GetName()).GetCreateRevision(), a.Revision()), a.Revision()
 		}))

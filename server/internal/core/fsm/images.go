@@ -18,6 +18,9 @@ func (a *applier) registerImage(cmd *berthv1.ImageRegistered) error {
 		if image.GetNamespace() != namespace {
 			return problem.New(problem.Invalid, "image", "the images belong to different namespaces")
 		}
+		if err := imagequota.CheckFree(a.ResolveImage(namespace, image.GetName())); err != nil && cmd.GetCreateOnly() {
+			return err
+		}
 	}
 	if err := imagequota.Check(a, cmd); err != nil {
 		return err

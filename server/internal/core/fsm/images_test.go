@@ -68,3 +68,18 @@ func TestImages(t *testing.T) {
 		t.Error("the wrong image was deleted")
 	}
 }
+
+func TestCreatingAnImageSupersedesNone(t *testing.T) {
+	w := newWorld(t)
+	create := func(name, disk, digest string) error {
+		return w.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ImageRegistered{ImageRegistered: &berthv1.ImageRegistered{
+			Image: &berthv1.Image{Name: name, Digest: digest}, Others: []*berthv1.Image{{Name: disk, Digest: digest}}, CreateOnly: true,
+		}}})
+	}
+	if err := create("golden", "golden-data", "a"); err != nil {
+		t.Fatal(err)
+	}
+	if create("golden", "other", "b") == nil || create("other", "golden-data", "b") == nil || w.store.View().Image("other") != nil {
+		t.Error("an image was superseded, or a refused one was stored")
+	}
+}

@@ -110,6 +110,10 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 			WithRemedy("run berth var delete -namespace %s %s", name, v.GetName())
 	}
 	for v := range a.Volumes(name) {
+		if vm := volumerules.DeletedVMOf(a, v); vm != nil {
+			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has VM %q in the recycle bin", vm.Resource.GetName()).
+				WithRemedy("run berth recycle delete -namespace %s %s", name, vm.ID())
+		}
 		if volumerules.Deleted(v) {
 			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
 				WithRemedy("run berth recycle delete -namespace %s %s", name, v.GetState().GetId())

@@ -12,8 +12,12 @@ import (
 //     of a large job;
 //   - re-encrypted variables, because encryption enlarges a variable that may already fill an
 //     entry;
-//   - machines, which can have a large inventory.
+//   - machines, which can have a large inventory;
+//   - the volume that stores a deleted VM, whose resource may already fill an entry.
 func SizeLimit(e *berthv1.LogEntry) int {
+	if e.GetPoolVolumeChanged().GetVolume().GetState().GetDeletedVm() != nil {
+		return consensus.MaxLargeEntry
+	}
 	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil || e.GetVariableReencrypted() != nil || e.GetMachineChanged() != nil {
 		return consensus.MaxLargeEntry
 	}

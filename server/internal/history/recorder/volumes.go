@@ -9,7 +9,7 @@ import (
 
 func (b *batch) describeVolume(before, after *berthv1.Volume) {
 	v := cmp.Or(after, before)
-	if v.GetType() == berthv1.VolumeHost {
+	if v.GetType() == berthv1.VolumeHost || volumerules.DefinitionOnly(v) {
 		return
 	}
 	s := subject{b: b, object: object{v.GetNamespace(), KindVolume, volumerules.Name(v)}}

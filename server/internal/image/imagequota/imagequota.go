@@ -88,3 +88,11 @@ func Check(s State, cmd *berthv1.ImageRegistered) error {
 	}
 	return nil
 }
+
+// CheckFree refuses to supersede an image, unless that is nil.
+func CheckFree(existing *berthv1.Image) error {
+	if existing == nil {
+		return nil
+	}
+	return problem.New(problem.Exists, "name", "image %q already exists", existing.GetName()).WithRemedy("choose another name")
+}

@@ -67,7 +67,7 @@ func (k *Keeper) Mark(ctx context.Context, images ...*berthv1.Image) {
 	}
 	lost := k.Lost(ctx, digests)
 	for _, i := range images {
-		i.Missing = lost[i.GetDigest()]
+		i.Missing = i.GetMissing() || lost[i.GetDigest()]
 	}
 }
 

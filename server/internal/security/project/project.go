@@ -62,6 +62,11 @@ func NewPlan(c Cluster, q *berthv1.CreateProjectRequest) (*Plan, error) {
 	case stored != nil && stored.GetTemplate() == "":
 		return nil, problem.New(problem.Exists, "name", "namespace %q exists, and was not created as a project", q.GetName()).
 			WithRemedy("choose another name, or give it an owner with berth project member add -n %s USER -role owner", q.GetName())
+	case stored != nil && q.GetCreateOnly():
+		return nil, problem.New(problem.Exists, "name", "project %q already exists", q.GetName()).WithRemedy("choose another name")
+	case stored.GetDescription() != "" && q.GetDescription() != "" && q.GetDescription() != stored.GetDescription():
+		return nil, problem.New(problem.Exists, "name", "project %q exists, and has another description", q.GetName()).
+			WithRemedy("choose another name, or change the description with berth namespace apply")
 	case stored != nil && stored.GetTemplate() != name:
 		return nil, problem.New(problem.Conflict, "template", "project %q was created from the template %q", q.GetName(), stored.GetTemplate()).WithRemedy("omit the template")
 	case template == nil && name != DefaultTemplate:

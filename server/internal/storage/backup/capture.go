@@ -43,7 +43,10 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 		return err
 	}
 	defer upload.Close()
-	upload.ExpireUnused = q.GetExpireUnused()
+	upload.ExpireUnused, upload.CreateOnly = q.GetExpireUnused(), q.GetCreateOnly()
+	if err := upload.CheckName(q.GetName()); err != nil {
+		return err
+	}
 	var disks []*capturedDisk
 	err = s.request(ctx, node, order, func(f *berthv1.StreamFrame) error {
 		if b := f.GetCopy().GetBackup(); b != nil {

@@ -30,7 +30,7 @@ func Of(v *berthv1.Volume) uint64 {
 // ByPlace iterates over the places of a volume's data and of its copies, with the space that is promised in each.
 func ByPlace(v *berthv1.Volume) iter.Seq2[Place, uint64] {
 	return func(yield func(Place, uint64) bool) {
-		if v.GetSpec() == nil || !yield(Place{v.GetState().GetPool(), v.GetNodeId()}, Of(v)) {
+		if v.GetSpec() == nil || v.GetState().GetPool() == "" || !yield(Place{v.GetState().GetPool(), v.GetNodeId()}, Of(v)) {
 			return
 		}
 		if move := v.GetState().GetMove(); move != nil && !yield(Place{move.GetPool(), move.GetNodeId()}, Size(v)+Snapshots(v)) {

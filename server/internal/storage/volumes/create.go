@@ -195,6 +195,9 @@ func chooseNode(view *state.View, namespace, name string, mib uint64, wanted *be
 // With force, it ignores allocations on silent nodes, and removes only the record of a volume that no
 // node can reach, in which case it returns true.
 func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bool) (dataKept bool, err error) {
+	if vm := volumerules.DeletedVMOf(m.cfg.Store.View(), v); vm != nil {
+		return false, vm.Refusal(v)
+	}
 	_ = m.note(v, stepDestroy, nil)
 	inBin, restoring := volumerules.Deleted(v), v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetRestore() != ""
 	idle := proto.CloneOf(v)
@@ -226,11 +229,38 @@ func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bo
 	if _, err := nodeFor(m.cfg.Store.View(), v); err != nil && force {
 		return true, m.forget(ctx, v)
 	}
+	return false, m.awaitDestruction(ctx, v)
+}
+
+func (m *Manager) awaitDestruction(ctx context.Context, v *berthv1.Volume) (err error) {
 	if _, err = m.await(ctx, v, stepDestroy, func(v *berthv1.Volume) bool { return v == nil }); err != nil && !errors.As(err, &errUnfinished{}) {
 		err = problem.New(problem.KindOf(err), "name", "volume %q is deleted, but its data is not destroyed yet: %s", volumerules.Name(v), problem.From(err).Reason).
 			WithRemedy("Berth keeps trying; see %s", problem.Command("berth recycle list"))
 	}
-	return false, err
+	return err
+}
+
+// DestroyVM destroys a deleted VM with its volumes. The holder of the definition is first: after that, the VM
+// cannot be recovered, and an interruption leaves ordinary deleted volumes.
+func (m *Manager) DestroyVM(ctx context.Context, vm *volumerules.DeletedVM) (err error) {
+	all := append([]*berthv1.Volume{vm.Holder}, vm.Volumes(m.cfg.Store.View())...)
+	for _, v := range all {
+		_ = m.note(v, stepDestroy, nil)
+		_, err := m.update(ctx, v, func(_ *state.View, next *berthv1.Volume) error {
+			if !volumerules.Deleted(next) {
+				return problem.New(problem.Conflict, "name", "volume %q has just been restored", next.GetName())
+			}
+			moveToBin(next, true)
+			return nil
+		})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return err
+		}
+	}
+	for i := 0; err == nil && i < len(all); i++ {
+		err = m.awaitDestruction(ctx, all[i])
+	}
+	return err
 }
 
 func checkDeletable(view *state.View, v *berthv1.Volume, purge, force bool) error {
@@ -250,29 +280,31 @@ func checkDeletable(view *state.View, v *berthv1.Volume, purge, force bool) erro
 // Bin returns the deleted volumes of a namespace, or of all if it is empty, oldest first.
 func Bin(view *state.View, namespace string) []*berthv1.Volume {
 	all := slices.DeleteFunc(slices.Collect(view.Volumes(namespace)), func(v *berthv1.Volume) bool { return !volumerules.Deleted(v) })
-	slices.SortStableFunc(all, func(a, b *berthv1.Volume) int {
-		return a.GetState().GetDeleteTime().AsTime().Compare(b.GetState().GetDeleteTime().AsTime())
-	})
+	slices.SortStableFunc(all, volumerules.CompareDeletions)
 	return all
 }
 
 // FindDeleted returns the newest volume in the recycle bin that has a name, and an ID with a prefix.
 func FindDeleted(view *state.View, namespace, name, idPrefix string) (*berthv1.Volume, error) {
 	for _, v := range slices.Backward(Bin(view, namespace)) {
-		if volumerules.Name(v) == name && strings.HasPrefix(v.GetState().GetId(), idPrefix) {
+		if volumerules.Name(v) == name && !volumerules.DefinitionOnly(v) && strings.HasPrefix(v.GetState().GetId(), idPrefix) {
 			return v, nil
 		}
 	}
 	return nil, problem.New(problem.NotFound, "name", "the recycle bin has no volume %.80q", name).WithRemedy("see %s", problem.Command("berth recycle list"))
 }
 
-// Restore takes a volume out of the recycle bin, under a new name unless name is empty.
-func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string) (*berthv1.Volume, error) {
+// Restore takes a volume out of the recycle bin, under a new name unless name is empty. The volume of a deleted VM
+// needs force.
+func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string, force bool) (*berthv1.Volume, error) {
 	renamed := name != "" && name != volumerules.Name(v)
 	if err := CheckName("new_name", name); renamed && err != nil {
 		return nil, err
 	}
-	restored, err := m.update(ctx, v, func(_ *state.View, next *berthv1.Volume) error {
+	restored, err := m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
+		if vm := volumerules.DeletedVMOf(view, next); vm != nil && !force {
+			return vm.Refusal(next)
+		}
 		if next.GetStatus() == berthv1.Volume_deleting {
 			return problem.New(problem.Conflict, "name", "volume %q is being destroyed", volumerules.Name(next))
 		}

@@ -55,7 +55,7 @@ func (m *Manager) Collector(mayRead func(namespace string) bool) prometheus.Coll
 		}
 		rules := backuprules.In(view)
 		for v := range volumerules.Live(view, "") {
-			if v.GetSpec() == nil || !mayRead(v.GetNamespace()) {
+			if v.GetSpec() == nil || volumerules.DefinitionOnly(v) || !mayRead(v.GetNamespace()) {
 				continue
 			}
 			x, fenced := v.GetState(), 0.0

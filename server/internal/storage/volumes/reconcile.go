@@ -21,6 +21,8 @@ const (
 	orderTimeout = 24 * time.Hour
 	// recheck is how often a change checks on what it waits for.
 	recheck = time.Second
+	// holderRecheck is how often an expired volume checks whether its deleted VM is still in the recycle bin.
+	holderRecheck = time.Minute
 )
 
 // Reconcile performs the next step of a volume's creation, change, move or destruction. It is part of
@@ -57,7 +59,7 @@ func (m *Manager) nextStep(ctx context.Context, view *state.View, v *berthv1.Vol
 	case v.GetStatus() == berthv1.Volume_deleting:
 		return m.attempt(ctx, view, v, stepDestroy, m.destroy)
 	case volumerules.Deleted(v):
-		return m.expire(ctx, v)
+		return m.expire(ctx, view, v)
 	case v.GetStatus() == berthv1.Volume_creating:
 		if wait, err := awaitsFilesystem(view, v); err != nil {
 			return m.failed(ctx, v, stepCreate, err)
@@ -200,14 +202,18 @@ func UsesImage(view *state.View, nodeID, ref string) bool {
 	return false
 }
 
-// expire begins the destruction of a volume whose time in the recycle bin is over.
-func (m *Manager) expire(ctx context.Context, v *berthv1.Volume) (time.Duration, error) {
+// expire begins the destruction of a volume whose time in the recycle bin is over. The volumes of a deleted VM
+// wait for the one that stores its definition.
+func (m *Manager) expire(ctx context.Context, view *state.View, v *berthv1.Volume) (time.Duration, error) {
 	at := v.GetState().GetExpireTime()
 	if at == nil {
 		return 0, nil
 	}
 	if wait := time.Until(at.AsTime()); wait > 0 {
 		return wait, nil
+	}
+	if vm := volumerules.DeletedVMOf(view, v); vm != nil && vm.ID() != v.GetState().GetId() {
+		return max(time.Until(vm.Holder.GetState().GetExpireTime().AsTime()), holderRecheck), nil
 	}
 	return 0, m.set(ctx, v, func(next *berthv1.Volume) {
 		if next.GetState().GetExpireTime() != nil { // otherwise it has just been restored
@@ -226,6 +232,9 @@ func (m *Manager) destroy(ctx context.Context, view *state.View, v *berthv1.Volu
 
 // destroyAt destroys the data that v describes, unless its node was removed or its filesystem was never created.
 func (m *Manager) destroyAt(ctx context.Context, view *state.View, v *berthv1.Volume) error {
+	if volumerules.DefinitionOnly(v) {
+		return nil
+	}
 	if ceph := cephOf(view, v); ceph != nil && ceph.GetFilesystem() == nil || v.GetNodeId() != "" && view.Node(v.GetNodeId()) == nil {
 		return nil
 	}

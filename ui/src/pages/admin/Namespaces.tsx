@@ -1,6 +1,6 @@
 import { useState } from "react";
 import { Link } from "wouter";
-import { api, kindOf, result, useQuery } from "../../api/client";
+import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Page } from "../../components/layout";
@@ -53,7 +53,7 @@ function quotaOf(form: Form, stored?: Api<"Quota">) {
 /** save keeps the fields that the form does not show. The API has no check-and-set for namespaces. */
 async function save(form: Form, stored?: Namespace) {
   const name = stored?.name ?? form("name");
-  const params = { path: { name } };
+  const params = { path: { name }, query: { create_only: !stored } };
   const body = {
     ...stored,
     description: form("description"),
@@ -62,11 +62,6 @@ async function save(form: Form, stored?: Namespace) {
     weight: Number(form("weight")),
     borrow: Boolean(form("borrow")),
   };
-  const absent = (error: unknown) => {
-    if (kindOf(error) !== "not_found") throw error;
-  };
-  if (!stored && (await api.GET("/v1/namespaces/{name}", { params }).catch(absent)))
-    throw new Error(`Namespace ${name} already exists.`);
   await api.PUT("/v1/namespaces/{name}", { params, body });
 }
 

@@ -11,24 +11,19 @@ type Policy = Api<"Policy">;
 
 const need = ["admin"] as const;
 
-function save(form: Form) {
+function save(form: Form, create_only: boolean) {
   const namespaces = Array.from({ length: Number(form("rules")) }, (_, i) => ({
     name: form(`namespace${i}`).trim(),
     capabilities: form.all(`capabilities${i}`),
   })).filter((rule) => rule.name || rule.capabilities.length > 0);
   const policy = { name: form("name"), description: form("description"), cluster: form.all("cluster"), namespaces };
-  return api.POST("/v1/policies", { body: policy });
+  return api.POST("/v1/policies", { params: { query: { create_only } }, body: policy });
 }
 
 export function Policies() {
   const list = useQuery("get", "/v1/policies");
-  const create = async (form: Form) => {
-    const { data } = await list.refetch({ throwOnError: true });
-    if (data?.policies.some((p) => p.name === form("name"))) throw new Error(`Policy ${form("name")} already exists.`);
-    await save(form);
-  };
   const actions = (
-    <Action label="Create" tone="primary" title="Create a policy" need={need} run={create}>
+    <Action label="Create" tone="primary" title="Create a policy" need={need} run={(form) => save(form, true)}>
       <Fields />
     </Action>
   );
@@ -67,7 +62,7 @@ function Actions({ policy }: { policy: Policy }) {
   const remove = () => api.DELETE("/v1/policies/{name}", { params: { path: { name } } });
   return (
     <div className="row">
-      <Action label="Edit" title={`Edit policy ${name}`} need={need} subject={policy} run={save}>
+      <Action label="Edit" title={`Edit policy ${name}`} need={need} subject={policy} run={(form) => save(form, false)}>
         <Fields policy={policy} />
         <small>The change applies to existing tokens.</small>
       </Action>

@@ -33,17 +33,25 @@ export const Added = ({ added: { member, invitation, warnings } }: { added: Api<
   </>
 );
 
+interface SetOptions {
+  invite?: boolean;
+  confirm?: boolean;
+  create_only?: boolean;
+}
+
 export function Members({ namespace }: { namespace: string }) {
   const params = { path: { namespace } };
   const need = ["members", namespace] as const;
   const list = useQuery("get", "/v1/namespaces/{namespace}/members", { params });
   const [notice, setNotice] = useState<ReactNode>();
-  const set = async (kind: string, name: string, role: string, invite = false, confirm = false) => {
-    const body = { ...(kind === "group" ? { group: name } : { user: name }), role, invite, confirm };
+  const set = async (kind: string, name: string, role: string, options: SetOptions = {}) => {
+    const body = { ...(kind === "group" ? { group: name } : { user: name }), role, ...options };
     setNotice(<Added added={await result(api.POST("/v1/namespaces/{namespace}/members", { params, body }))} />);
   };
   const add = (form: Form, accepted: string[]) =>
-    confirmable(accepted, (confirm) => set(form("kind"), form("name"), form("role"), form("kind") === "new", confirm));
+    confirmable(accepted, (confirm) =>
+      set(form("kind"), form("name"), form("role"), { invite: form("kind") === "new", confirm, create_only: true }),
+    );
   const issue = async (form: Form, replaced?: Member) => {
     const name = replaced?.name ?? form("name");
     const body = { name, role: form("role"), ttl: `${Number(form("days")) * 86400}s`, replace: Boolean(replaced) };
@@ -84,7 +92,7 @@ export function Members({ namespace }: { namespace: string }) {
           label="Invite again"
           title={`Invite ${m.name} again?`}
           need={need}
-          run={() => set(m.kind, m.name, m.role, true)}
+          run={() => set(m.kind, m.name, m.role, { invite: true })}
         >
           <p>The earlier invitation stops working.</p>
         </Action>

@@ -24,6 +24,7 @@ export function Projects() {
       description: form("description"),
       owner: form("owner"),
       template: form("template"),
+      create_only: true,
       quota: {
         cpu_milli: amount("cpu", 1000),
         memory_mib: amount("memory", 1024),

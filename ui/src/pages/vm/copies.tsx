@@ -1,16 +1,15 @@
 // Actions that create a VM or a template from a VM, a backup or the recycle bin.
 import { useLocation } from "wouter";
 import { useQuery } from "../../api/client";
-import type { Streams } from "../../api/types";
+import type { Api, Streams } from "../../api/types";
 import { useCan } from "../../auth/session";
 import { Action, Field, type ActionProps, type Form } from "../../components/Action";
 import { Card } from "../../components/layout";
-import { listOptions } from "../../components/lists";
 import { useProgress } from "../../components/progress";
-import { Table } from "../../components/Table";
-import { instant, time } from "../../format";
+import { byId, Table } from "../../components/Table";
+import { bytes, time } from "../../format";
 import { vmUrl } from "../../routes";
-import { FreezeField, NameField, page_size, PoolField } from "./fields";
+import { FreezeField, NameField, PoolField } from "./fields";
 import { allocOf, describeSource, unplaced, type SourceProps } from "./model";
 
 /** creationWarnings returns the differences from its source that the VM of the current page was created with. */
@@ -117,6 +116,7 @@ export function Template({ vm, snapshot }: SourceProps) {
       description: form("description"),
       alloc: { ...allocOf(vm), snapshot, consistent: Boolean(form("consistent")) },
       template: true,
+      create_only: true,
       namespace,
       private: true,
     });
@@ -142,47 +142,42 @@ export function Template({ vm, snapshot }: SourceProps) {
   );
 }
 
-/** DeletedVms lists the VMs whose root disks are in the recycle bin, if there are any. */
+/** Recover takes a deleted VM out of the recycle bin. */
+export const Recover = ({ item: { id, vm, namespace, volumes, delete_time } }: { item: Api<"RetainedDisk"> }) => (
+  <Create
+    label="Restore"
+    title={`Restore VM ${vm}`}
+    namespace={namespace}
+    path="/v1/vms/{name}/restore"
+    request={(form) => ({ name: form("name"), recycled_id: id })}
+  >
+    <p>
+      The VM that was deleted on {time(delete_time)} gets its settings back
+      {volumes.length > 0 && `, with the volumes ${volumes.join(", ")}`}. Under another name, it gets a new identity and
+      new addresses.
+    </p>
+    <NameField defaultValue={vm} />
+  </Create>
+);
+
+/** DeletedVms lists the VMs in the recycle bin, newest first, if there are any. */
 export function DeletedVms({ namespace }: { namespace: string }) {
-  const volumes =
-    useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true, page_size } } }).data?.volumes ?? [];
-  const roots = volumes
-    .toSorted((a, b) => instant(a.state?.delete_time) - instant(b.state?.delete_time))
-    .flatMap(({ name, namespace, state }) => {
-      const vm = /^(.+)\.root~/.exec(name)?.[1];
-      return vm ? [[`${namespace}/${vm}`, { name: vm, namespace, state }] as const] : [];
-    });
-  const latest = [...new Map(roots).values()]; // only the last VM of a name can be restored
-  // If a VM has the name, the volume is a disk that it has replaced, or that of a namesake which cannot return.
-  const filter = `name matches "^(${latest.map((vm) => vm.name).join("|")})$"`;
-  const query = { namespace, filter, page_size };
-  const live = useQuery("get", "/v1/vms", { params: { query } }, { ...listOptions, enabled: latest.length > 0 });
-  const rows = latest.filter(
-    (vm) => !live.data?.vms.some((other) => other.name === vm.name && other.namespace === vm.namespace),
-  );
-  if (live.isPending || rows.length === 0) return null;
+  const items = useQuery("get", "/v1/recycle", { params: { query: { namespace } } }).data?.disks ?? [];
+  const rows = items.filter((item) => item.vm).toReversed();
+  if (rows.length === 0) return null;
   return (
     <Card title="Deleted VMs">
       <Table
         rows={rows}
-        id={(vm) => `${vm.namespace}/${vm.name}`}
+        id={byId}
         empty=""
         columns={{
-          Name: (vm) => vm.name,
-          Namespace: (vm) => vm.namespace,
-          Deleted: (vm) => time(vm.state?.delete_time),
-          Expires: (vm) => time(vm.state?.expire_time) || "never",
-          Actions: ({ name, namespace }) => (
-            <Create
-              label="Restore"
-              title={`Restore VM ${name}`}
-              namespace={namespace}
-              path="/v1/vms/{name}/restore"
-              request={() => ({ name })}
-            >
-              <p>The VM gets its disks and settings back from the recycle bin.</p>
-            </Create>
-          ),
+          Name: (item) => item.vm,
+          Namespace: (item) => item.namespace,
+          Size: (item) => bytes(item.bytes),
+          Deleted: (item) => time(item.delete_time),
+          Expires: (item) => time(item.expire_time) || "never",
+          Actions: (item) => <Recover item={item} />,
         }}
       />
     </Card>

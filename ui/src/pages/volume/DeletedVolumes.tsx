@@ -7,10 +7,10 @@ import { mib, time } from "../../format";
 /** nameOf returns the name before the deletion. In the recycle bin, it is followed by "~" and the ID. */
 const nameOf = (v: { name: string }) => v.name.replace(/~.*/, "");
 
-/** DeletedVolumes lists the volumes in the recycle bin, if there are any. */
+/** DeletedVolumes lists the volumes in the recycle bin, if there are any. Those of a deleted VM return with the VM. */
 export function DeletedVolumes({ namespace }: { namespace: string }) {
-  const volumes =
-    useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true } } }).data?.volumes ?? [];
+  const list = useQuery("get", "/v1/volumes", { params: { query: { namespace, deleted: true } } });
+  const volumes = list.data?.volumes.filter((v) => !v.state?.vm) ?? [];
   if (volumes.length === 0) return null;
   return (
     <Card title="Deleted volumes">

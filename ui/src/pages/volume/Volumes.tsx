@@ -7,7 +7,7 @@ import { listOptions, NoRows, Pager, Search, useList, useNamespace } from "../..
 import { Load } from "../../components/Load";
 import { NamespaceField } from "../../components/namespace";
 import { Table } from "../../components/Table";
-import { mib, num } from "../../format";
+import { mib } from "../../format";
 import { nodeUrl, volumeUrl } from "../../routes";
 import { DeletedVolumes } from "./DeletedVolumes";
 import { Pools } from "./Pools";
