@@ -6,6 +6,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/agent/internal/storage/nbdfile"
 	"github.com/berthd/berth/agent/internal/storage/sharedfs"
+	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/agent/internal/traffic/udp"
 	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/internal/workload/slurm/stepd"
@@ -14,5 +15,5 @@ import (
 
 // Helpers are the processes that an agent starts from its own executable, whose main must dispatch them.
 var Helpers = []reexec.Process{
-	network.StandbyHelper, udp.Helper, extents.Helper, nbdfile.Helper, sharedfs.Helper, stepd.Helper, tasktool.Helper, ramdisk.Helper,
+	network.StandbyHelper, udp.Helper, extents.Helper, nbdfile.Helper, sharedfs.Helper, tree.Helper, stepd.Helper, tasktool.Helper, ramdisk.Helper,
 }

@@ -23,7 +23,7 @@ func VolumeCommands(a *cli.App) *cobra.Command {
 	return a.Group("volume", "Manage volumes (filesystems and disks that outlive jobs)",
 		"A volume with a size is in a storage pool. One without is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
 		volumeCreate(a), volumeList(a), volumeStatus(a), volumeUpdate(a), volumeResize(a), volumeMove(a), volumeRename(a), volumeSnapshotCommands(a),
-		volumeDelete(a), volumeRestore(a), volumePools(a), volumeFormatPool(a))
+		volumeDelete(a), volumeDeleteFiles(a), volumeRestore(a), volumePools(a), volumeFormatPool(a))
 }
 
 func volumeCreate(a *cli.App) *cobra.Command {
@@ -44,9 +44,6 @@ func volumeCreate(a *cli.App) *cobra.Command {
 		v, err := c.Volumes.CreateVolume(ctx, &q)
 		if err != nil {
 			return err
-		}
-		if warning := v.GetState().GetSizeWarning(); warning != "" {
-			a.Warn([]string{warning})
 		}
 		return a.Show(v, func() {
 			if v.GetSpec() != nil {
@@ -107,8 +104,8 @@ func PrintVolumes(a *cli.App, list []*berthv1.Volume) {
 		if warning := v.GetState().GetContentWarning(); warning != "" {
 			a.Printf("\nVolume %s is suspect: %s.\n", v.GetName(), ui.OneLine(warning))
 		}
-		if x := v.GetState(); x.GetSizeWarning() != "" && x.GetUsedMib() > v.GetSpec().GetSizeMib() {
-			a.Printf("\nVolume %s exceeds its size. Delete files, or grow it.\n", v.GetName())
+		if warning := v.GetState().GetSizeWarning(); warning != "" {
+			a.Printf("\nVolume %s: %s.\n", v.GetName(), ui.OneLine(warning))
 		}
 	}
 }

@@ -143,11 +143,7 @@ func (h volumes) writeInPool(ctx context.Context, c *Change, dryRun bool) (err e
 	defer cancel()
 	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
 	if live == nil {
-		var v *berthv1.Volume
-		v, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
-		if warning := v.GetState().GetSizeWarning(); warning != "" && !slices.Contains(c.Warnings, warning) {
-			c.Warnings = append(c.Warnings, warning)
-		}
+		_, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
 	} else {
 		q := &berthv1.UpdateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Spec: poolSpec(m), Previous: live.GetSpec(), DryRun: dryRun}
 		if m.GetNode() != live.GetNodeName() {

@@ -83,18 +83,3 @@ var backupID = resource.Pattern(`^[0-9a-f]{1,64}$`)
 
 // QuotaHandle is the key in VolumeState.handle that is set if the pool enforces the size of a shared volume.
 const QuotaHandle = "quota"
-
-// SizeWarning returns the warning for a new shared volume in a pool, or "" if the pool enforces its size. pool
-// is nil for storage in the agents' configuration.
-func SizeWarning(pool *berthv1.StoragePool) string {
-	const effect = "; Berth measures the usage and reports an excess"
-	switch kind := pool.GetFilesystem().GetType(); {
-	case kind == "cephfs" || pool.GetRbd().GetCeph() != "":
-		return ""
-	case pool.GetCsi() != nil:
-		return "only the CSI plugin can enforce the size of this volume" + effect
-	case kind == "" || kind == "mounted":
-		return "the size of this volume is not enforced unless its pool is on CephFS" + effect
-	}
-	return "the size of this volume is not enforced, because its pool is not on CephFS" + effect
-}

@@ -88,7 +88,9 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 	if x.GetSnapshotError() != "" {
 		add("snapshot", "has missed a scheduled snapshot", x.GetSnapshotError(), false)
 	}
-	if size := x.GetSizeMib(); v.GetSpec().GetShared() && size > 0 && usedMiB > size {
+	if storagekind.Oversize(v) {
+		add("size", "is read-only, because it holds more than its size", fmt.Sprintf("%d of %d MiB are in use", x.GetOversizeMib(), v.GetSpec().GetSizeMib()), true)
+	} else if size := x.GetSizeMib(); v.GetSpec().GetShared() && size > 0 && usedMiB > size {
 		add("size", "holds more than its size", fmt.Sprintf("%d of %d MiB are in use", usedMiB, size), false)
 	} else if v.GetSpec().GetShared() && usedMiB == 0 && r.Leading < measureGrace {
 		r.Add(feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "size", Settling: true})

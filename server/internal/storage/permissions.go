@@ -21,7 +21,7 @@ var permissions = permit.Rules{
 	"VolumeService/CreateVolume":         creatingVolume(),
 	"VolumeService/DeleteVolume":         deletingVolume(),
 	"VolumeService/UpdateVolume":         permit.InNamespace(acl.Storage),
-	"VolumeService/DeleteVolumeFiles":    permit.InNamespace(acl.Storage),
+	"VolumeService/DeleteVolumeFiles":    permit.InNamespace(acl.Storage).Transfer(),
 	"VolumeService/RenameVolume":         permit.InNamespace(acl.Storage),
 	"VolumeService/RestoreVolume":        permit.InNamespace(acl.Storage),
 	"VolumeService/SnapshotVolume":       permit.InNamespace(acl.Storage),

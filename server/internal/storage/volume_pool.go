@@ -42,7 +42,7 @@ func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 	if v.GetState() != nil {
 		v.State.UsedMib = s.a.Volumes.Usage(v).UsedMiB
 		v.State.Restore = s.a.Volumes.WithProgress(s.a.Store.View(), v.GetNamespace(), v.GetState().GetRestore())
-		v.State.SizeWarning = volumerules.SizeWarning(s.a.Store.View(), v, v.GetState().GetUsedMib())
+		v.State.SizeWarning = volumerules.SizeWarning(v, v.GetState().GetUsedMib())
 	}
 	return v
 }
@@ -117,6 +117,14 @@ func (s volumeService) RestoreVolume(ctx context.Context, q *berthv1.VolumeRef) 
 		return nil, err
 	}
 	return s.describe(s.a.Volumes.Restore(ctx, v, q.GetNewName(), q.GetForce()))
+}
+
+func (s volumeService) DeleteVolumeFiles(ctx context.Context, q *berthv1.DeleteVolumeFilesRequest) (*berthv1.Volume, error) {
+	v, err := volumes.Find(s.a.Store.View(), rpc.NamespaceOf(q), q.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return s.describe(s.a.Volumes.DeleteFiles(ctx, v, q.GetPaths()))
 }
 
 func (s volumeService) operate(ctx context.Context, q *berthv1.VolumeRef, action berthv1.VolumeOperation_Action) (*berthv1.Volume, string, error) {

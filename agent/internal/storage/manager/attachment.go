@@ -48,6 +48,8 @@ type attachment struct {
 	// is not in Foreign is taken for this node's. Unreported is set until the servers know all Clients.
 	Clients, Foreign      []string
 	Searching, Unreported bool
+	// Restriction is set while a shared volume is read-only because it exceeds its size.
+	Restriction *restriction
 
 	volume *volume
 }
@@ -154,6 +156,7 @@ func (a *attachment) detach(ctx context.Context) error {
 			return err
 		}
 	}
+	_ = a.lift(ctx) // for a CSI plugin's own mounts; the others end here
 	if err := a.stack().Close(ctx, a.Lost != ""); err != nil {
 		return err
 	}

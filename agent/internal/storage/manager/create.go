@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/problem"
@@ -69,6 +70,9 @@ func (m *Manager) fill(ctx context.Context, v *volume, write func(path string) e
 		err := a.writeHeader(ctx)
 		if err == nil {
 			err = s.Format(ctx)
+		}
+		if err == nil && v.isShared() {
+			err = tree.CheckLocks(s.Mountpoint())
 		}
 		if err == nil {
 			err = errors.Join(os.Chown(s.Mountpoint(), uid, gid), unix.Chmod(s.Mountpoint(), mode))

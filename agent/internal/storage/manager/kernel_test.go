@@ -142,7 +142,7 @@ func TestKernelNFS(t *testing.T) {
 		"env", libraries, "ganesha.nfsd", "-F", "-f", "/run/ganesha.conf", "-L", "/run/ganesha.log", "-p", "/run/ganesha.pid")
 	source, modules := netnstest.Address+":/export", []string{"nfsv3", "nfsv4"}
 	t.Run("4.1", func(t *testing.T) {
-		inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases+"|Writers|Copies", modules...)
+		inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases+"|Writers|Copies|Excess", modules...)
 	})
 	t.Run("3", func(t *testing.T) {
 		inGuest(t, filesystemPool("nfs", source, "nosharecache", "vers=3", "port=2049", "mountport=20048", "mountproto=tcp"), sharedCases, modules...)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/internal/lib/wake"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 const (
@@ -85,7 +86,9 @@ func (m *Manager) monitor(ctx context.Context, seen *attachment) {
 		case a.Lost != "":
 			m.failUsers(a)
 		case a.Ready:
-			m.inspect(ctx, a, true)
+			if m.inspect(ctx, a, true); a.Lost == "" && a.Restriction != nil {
+				return m.followSize(ctx, a)
+			}
 		}
 		if a.Lost != "" || !a.Ready || !a.Searching && !a.Unreported {
 			return nil
@@ -161,13 +164,25 @@ func (m *Manager) lose(a *attachment, cause error) {
 
 func (m *Manager) failUsers(a *attachment) {
 	for alloc := range a.Users {
-		m.mu.Lock()
-		w, fail := m.watchOf(a), m.fail[alloc]
-		first := fail != nil && !w.failed[alloc]
-		w.failed[alloc] = fail != nil
-		m.mu.Unlock()
-		if first {
-			fail(a.Lost)
+		m.failOnce(a, alloc, a.Lost)
+	}
+}
+
+func (m *Manager) failWriters(a *attachment, reason string) {
+	for alloc, c := range a.Users {
+		if c.Access != berthv1.AccessReadOnly {
+			m.failOnce(a, alloc, reason)
 		}
+	}
+}
+
+func (m *Manager) failOnce(a *attachment, alloc, reason string) {
+	m.mu.Lock()
+	w, fail := m.watchOf(a), m.fail[alloc]
+	first := fail != nil && !w.failed[alloc]
+	w.failed[alloc] = fail != nil
+	m.mu.Unlock()
+	if first {
+		fail(reason)
 	}
 }

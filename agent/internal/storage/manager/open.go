@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -77,7 +79,7 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 		v = a.volume
 	} else {
 		access, err := m.admit(ctx, c, nil)
-		if err == nil {
+		if err = cmp.Or(err, checkWithinSize(c, storagekind.Oversize(access.GetVolume()))); err == nil {
 			v, err = m.resolve(access)
 		}
 		if err != nil {
@@ -167,18 +169,34 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 		a = m.newAttachment(v, a.name(), v.key, a.Use)
 		a.Users = map[string]Claim{}
 	}
-	if err := a.checkWriters(c); err != nil {
+	if err := cmp.Or(a.checkWriters(c), checkWithinSize(c, a.Restriction != nil)); err != nil {
 		return nil, err
 	}
 	_, known := a.Users[c.Alloc]
+	if a.Ready && !known {
+		if err := a.checkLocks(c); err != nil {
+			return nil, err
+		}
+	}
 	a.Users[c.Alloc], a.Unreported = c, a.Unreported || !known && len(a.Clients) > 0
 	if a.Ready {
 		return a, errors.Join(m.prepareStart(ctx, a), a.save())
 	}
-	if err := m.complete(ctx, a); err != nil {
+	if err = m.complete(ctx, a); err == nil {
+		err = a.checkLocks(c)
+	}
+	if err != nil {
 		return nil, errors.Join(err, a.cleanup(ctx))
 	}
 	return a, nil
+}
+
+// checkLocks refuses one of several writers of a mounted shared volume, unless file locks exclude those on other nodes.
+func (a *attachment) checkLocks(c Claim) error {
+	if !a.volume.isShared() || c.Access != berthv1.AccessShared {
+		return nil
+	}
+	return tree.CheckLocks(a.stack().Mountpoint())
 }
 
 // checkWriters refuses a claim that conflicts with a user of the attachment. The volume hook compares only current

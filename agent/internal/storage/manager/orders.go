@@ -66,6 +66,10 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return locked(query, m, "stat/"+v.key, func() (*berthv1.VolumeResult, error) { return m.stat(query, v) })
 	case berthv1.VolumeOrder_relabel:
 		return nil, m.do(query, v.key, func() error { return relabel(query, v) })
+	case berthv1.VolumeOrder_restrict:
+		return nil, m.do(query, v.key, func() error { return m.applySize(context.WithoutCancel(query), v) })
+	case berthv1.VolumeOrder_delete_files:
+		return m.deleteFiles(ctx, v, order.GetPaths())
 	case berthv1.VolumeOrder_inspect:
 		return m.inspectUnknown(query, v)
 	case berthv1.VolumeOrder_snapshot, berthv1.VolumeOrder_delete_snapshot:

@@ -68,6 +68,9 @@ func (b *Backend) root(ctx context.Context) (string, error) {
 	// Changed settings get a new mount, while open volumes keep the old one.
 	sum := sha256.Sum256(fmt.Append(nil, b.spec.GetType(), b.spec.GetSource(), b.spec.GetOptions(), b.pool.Credentials))
 	dir := filepath.Join(b.pool.Dir, fmt.Sprintf("mount-%x", sum[:8]))
+	if b.pool.Directories && b.disksLackLocks() {
+		dir += "-locks"
+	}
 	defer lockMount(dir)()
 	if storage.MountAt(dir) != nil {
 		return dir, nil
@@ -104,6 +107,8 @@ func (b *Backend) mountError(err error) error {
 		remedy = "install the kernel's " + b.spec.GetType() + ` client, or mount the filesystem yourself and use the type "mounted"`
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
 		remedy = "check the pool's credentials, and that the server admits this node"
+	case b.pool.Directories && b.isNFS3():
+		remedy = "shared volumes need locks: start rpcbind and rpc.statd on the node, and NLM on the server, or use NFS 4"
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.EPROTONOSUPPORT):
 		remedy = "check the pool's options; the kernel's log has details"
 	}
@@ -117,14 +122,24 @@ func (b *Backend) options() []string {
 	})
 }
 
+// hasOption reports whether one of the operator's options has one of the prefixes.
+func (b *Backend) hasOption(prefixes ...string) bool {
+	return slices.ContainsFunc(b.options(), func(option string) bool {
+		return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(option, prefix) })
+	})
+}
+
+// disksLackLocks reports whether the mount for images has no locks between nodes. Shared volumes need those, and
+// then get a mount of their own.
+func (b *Backend) disksLackLocks() bool { return b.spec.GetType() == "cifs" || b.isNFS3() }
+
+func (b *Backend) isNFS3() bool {
+	return b.spec.GetType() == "nfs" && b.hasOption("vers=3", "nfsvers=3")
+}
+
 // mountArguments returns the arguments of mount(2).
 func (b *Backend) mountArguments(ctx context.Context) (kind, source string, options []string, err error) {
 	kind, source, options = b.spec.GetType(), b.spec.GetSource(), b.options()
-	has := func(prefixes ...string) bool {
-		return slices.ContainsFunc(options, func(option string) bool {
-			return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(option, prefix) })
-		})
-	}
 	host, _, found := strings.Cut(source, ":/")
 	if kind == "cifs" {
 		host, _, found = strings.Cut(strings.TrimPrefix(source, "//"), "/")
@@ -143,15 +158,17 @@ func (b *Backend) mountArguments(ctx context.Context) (kind, source string, opti
 	credentials := map[string]string{} // mount option by item
 	switch kind {
 	case "nfs":
-		if has("vers=3", "nfsvers=3") {
+		if b.isNFS3() && !b.pool.Directories {
 			options = append(options, "nolock") // the lock of a dead node would never be released
-		} else if !has("vers=", "nfsvers=") {
+		} else if !b.hasOption("vers=", "nfsvers=") {
 			options = append(options, "vers=4.1")
 		}
 		options = append(options, "addr="+address)
 	case "cifs":
-		// SMB's byte-range locks are mandatory, so QEMU's own would block its writes to the first sector.
-		options, credentials = append(options, "nobrl", "ip="+address), map[string]string{"user": "username", "password": "password", "domain": "domain"}
+		if !b.pool.Directories { // SMB's byte-range locks are mandatory, so QEMU's own would block its writes to the first sector
+			options = append(options, "nobrl")
+		}
+		options, credentials = append(options, "ip="+address), map[string]string{"user": "username", "password": "password", "domain": "domain"}
 	case "cephfs":
 		kind, source = "ceph", address+strings.TrimPrefix(source, host)
 		credentials = map[string]string{"user": "name", "key": "secret"}

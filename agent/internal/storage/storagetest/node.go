@@ -28,6 +28,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/agent/internal/storage/nbdfile"
 	"github.com/berthd/berth/agent/internal/storage/sharedfs"
+	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/internal/lib/reexec"
 	"github.com/berthd/berth/problem"
@@ -206,7 +207,7 @@ type crashStep struct {
 
 // Main must be called by TestMain. In a child process, it runs a helper or the step of a crash test.
 func Main() {
-	reexec.Dispatch(extents.Helper, nbdfile.Helper, sharedfs.Helper)
+	reexec.Dispatch(extents.Helper, nbdfile.Helper, sharedfs.Helper, tree.Helper)
 	var step crashStep
 	order := &berthv1.VolumeOrder{}
 	if json.Unmarshal([]byte(os.Getenv(crashEnv)), &step) != nil || proto.Unmarshal(step.Order, order) != nil {

@@ -1,7 +1,6 @@
 package storagetest
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -29,6 +28,7 @@ func RunShared(t *testing.T, p Pool, slow func(testing.TB)) {
 	}{
 		{"Writers", testWriters, true, false},
 		{"Excess", testExcess, true, p.Quotas},
+		{"OpenFile", testOpenFile, false, p.Quotas},
 		{"Quota", testQuota, true, !p.Quotas},
 		{"Copies", testSharedCopies, true, false},
 		{"Backup", testSharedBackup, false, false},
@@ -107,21 +107,6 @@ func (f *fixture) awaitUsage(v *berthv1.VolumeAccess, mib uint64) {
 	f.t.Helper()
 	if !delay.Poll(context.Background(), 2*time.Minute, func() bool { return f.Do(berthv1.VolumeOrder_stat, v, "").GetUsedMib() >= mib }) {
 		f.t.Fatalf("the usage has not reached %d MiB", mib)
-	}
-}
-
-// Without a quota, the usage shows the excess.
-func testExcess(t *testing.T, f *fixture) {
-	v := f.create(sharedSpec())
-	if v.GetVolume().GetState().GetHandle()[storagekind.QuotaHandle] != "" {
-		t.Error("the volume claims to have a quota")
-	}
-	check(t, os.WriteFile(f.share("a", v)+"/big", bytes.Repeat([]byte("x"), 10<<20), 0o600))
-	f.awaitUsage(v, 10)
-	v.Volume.Spec.SizeMib = 16
-	f.Do(berthv1.VolumeOrder_update, v, "")
-	if size := f.Do(berthv1.VolumeOrder_stat, v, "").GetSizeMib(); size != 16 {
-		t.Errorf("the volume has %d MiB after its growth", size)
 	}
 }
 

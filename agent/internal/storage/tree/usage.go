@@ -17,15 +17,17 @@ const (
 	// scanPause is the time after a slow scan of a tree, as a multiple of its duration. It bounds
 	// the load on the file server.
 	scanPause = 10
+	// scanValidity is how long a result stays valid after the next scan has become due.
+	scanValidity = 5 * time.Minute
 )
 
-// Scan returns the space that a tree takes, in bytes. It reads the metadata of every file.
+// Scan returns the space that a tree takes, in bytes and at least 1. It reads the metadata of every file.
 func Scan(ctx context.Context, dir string) (used int64, err error) {
 	out, err := storage.Run(ctx, "du", "-sx", "-B1", dir)
 	if _, failure := fmt.Sscan(string(out), &used); failure != nil {
 		return 0, fmt.Errorf("measuring the volume: %w", cmp.Or(err, failure))
 	}
-	return used, nil // du also fails if a file is deleted meanwhile
+	return max(used, 1), nil // du also fails if a file is deleted meanwhile
 }
 
 // scans holds a *scanner for each directory.
@@ -39,8 +41,8 @@ type scanner struct {
 	next time.Time
 }
 
-// Usage returns the result of a recent Scan, and starts another if one is due. It returns 0 until a scan
-// has succeeded.
+// Usage returns the result of a recent Scan, and starts another if one is due. It returns 0 if there is
+// no recent result.
 func Usage(ctx context.Context, dir string) int64 {
 	value, _ := scans.LoadOrStore(dir, &scanner{})
 	s := value.(*scanner)
@@ -66,7 +68,9 @@ func (s *scanner) start(dir string) <-chan struct{} {
 	if s.done != nil || time.Now().Before(s.next) {
 		return s.done
 	}
-	s.done = make(chan struct{})
+	if s.done = make(chan struct{}); time.Since(s.next) > scanValidity {
+		s.used = 0
+	}
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), scanTimeout)
 		defer cancel()
@@ -77,8 +81,9 @@ func (s *scanner) start(dir string) <-chan struct{} {
 		if err == nil {
 			s.used = used
 		}
+		s.next = time.Now()
 		if took := time.Since(began); took > scanWait {
-			s.next = time.Now().Add(min(scanPause*took, scanTimeout))
+			s.next = s.next.Add(min(scanPause*took, scanTimeout))
 		}
 		close(s.done)
 		s.done = nil

@@ -22,9 +22,10 @@ func Snapshots(v *berthv1.Volume) (sum uint64) {
 	return sum
 }
 
-// Of returns the most space that a volume can take in its own place: its size, its snapshots, and the copies in progress.
+// Of returns the most space that a volume can take in its own place: its size or a larger usage, its snapshots, and
+// the copies in progress.
 func Of(v *berthv1.Volume) uint64 {
-	return Size(v) + Snapshots(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
+	return max(Size(v), v.GetState().GetOversizeMib()) + Snapshots(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
 }
 
 // ByPlace iterates over the places of a volume's data and of its copies, with the space that is promised in each.

@@ -180,8 +180,10 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 			return err
 		}
 	}
-	place, mib := PlaceOf(next), requested(stored, next)
-	growth := mib
+	if Size(next) > Size(stored) {
+		s = withoutExcess(s, stored)
+	}
+	growth := requested(stored, next)
 	if copyMiB := next.GetState().GetCopyMib(); s.FeatureLevel() >= JobDiskLevel { // a namespace at its quota must still get its backups
 		growth -= copyMiB - min(copyMiB, stored.GetState().GetCopyMib())
 	}

@@ -55,14 +55,23 @@ func checkShared(s State, stored, next *berthv1.Volume) error {
 }
 
 // SizeWarning returns VolumeState.size_warning for a volume with this usage.
-func SizeWarning(s State, v *berthv1.Volume, usedMiB uint64) string {
+func SizeWarning(v *berthv1.Volume, usedMiB uint64) string {
 	switch {
-	case !v.GetSpec().GetShared():
-		return ""
-	case usedMiB > Size(v):
+	case storagekind.Oversize(v):
+		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), Size(v), storagekind.OversizeReason)
+	case v.GetSpec().GetShared() && usedMiB > Size(v):
 		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, Size(v))
-	case v.GetState().GetHandle()[storagekind.QuotaHandle] != "":
-		return ""
 	}
-	return storagekind.SizeWarning(PoolNamed(s, v.GetState().GetPool()).Spec)
+	return ""
+}
+
+// withoutExcess returns the state in which to check the growth of a volume. The new size replaces the usage that
+// exceeded the old one, and must fit the quota as if that had not been written.
+func withoutExcess(s State, stored *berthv1.Volume) State {
+	if stored.GetState().GetOversizeMib() == 0 {
+		return s
+	}
+	within := proto.CloneOf(stored)
+	within.State.OversizeMib = 0
+	return After(s, []*berthv1.Volume{within})
 }

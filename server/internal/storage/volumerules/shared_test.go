@@ -81,24 +81,18 @@ func TestCheckShared(t *testing.T) {
 	}
 }
 
-func TestSizeWarning(t *testing.T) {
-	quota := func(v *berthv1.Volume) { v.State.Handle = map[string]string{storagekind.QuotaHandle: "true"} }
-	for _, c := range []struct {
-		kind string
-		v    *berthv1.Volume
-		used uint64
-		want string
-	}{
-		{"nfs", volume("data", 8), 9, ""},
-		{"nfs", volume("data", 8, isShared), 8, "not enforced"},
-		{"nfs", volume("data", 8, isShared), 9, "holds 9 MiB, which exceeds"},
-		{"cephfs", volume("data", 8, isShared), 8, ""},
-		{"mounted", volume("data", 8, isShared), 8, "unless its pool is on CephFS"},
-		{"mounted", volume("data", 8, isShared, quota), 8, ""},
-	} {
-		pool := declared(storagekind.StoragePool.Info, "fast", &berthv1.StoragePool{Filesystem: &berthv1.FilesystemPool{Type: c.kind, Source: "/x"}})
-		if got := SizeWarning(world(pool), c.v, c.used); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%d MiB on %s: got %q, want %q", c.used, c.kind, got, c.want)
-		}
+func TestExcessCountsAgainstTheQuota(t *testing.T) {
+	holding := func(size, used uint64) *berthv1.Volume {
+		return volume("data", size, isShared, func(v *berthv1.Volume) { v.Namespace, v.State.OversizeMib = "small", used })
 	}
+	other := volume("other", 30, isShared, func(v *berthv1.Volume) { v.Namespace = "small" })
+	stored := holding(10, 80)
+	s := world(stored)
+	if got := NamespaceMiB(s, "small"); got != 80 || !strings.Contains(SizeWarning(stored, 80), "read-only") || SizeWarning(holding(80, 80), 80) != "" {
+		t.Errorf("the volume counts with %d MiB, and has the warning %q", got, SizeWarning(stored, 80))
+	}
+	wantError(t, "another volume", CheckChange(s, nil, other), "storage quota")
+	wantError(t, "a larger measurement", CheckChange(s, stored, holding(10, 500)), "")
+	wantError(t, "a growth within the quota", CheckChange(s, stored, holding(100, 80)), "")
+	wantError(t, "a growth to an excess above the quota", CheckChange(world(holding(10, 500)), holding(10, 500), holding(500, 500)), "storage quota")
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/storage/csidir"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -109,7 +110,7 @@ func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *bert
 			field := ""
 			if v.GetStatusReason() != "" {
 				reason += ": " + v.GetStatusReason()
-			} else if volumerules.Busy(v) != nil || x.GetRestore().Incomplete() {
+			} else if volumerules.Busy(v) != nil || x.GetRestore().Incomplete() || storagekind.Oversize(v) {
 				field = "busy" // the agent reports a wait instead of a failure
 			}
 			return problem.New(problem.Unavailable, field, "volume %s %s", volumerules.Name(v), reason)
@@ -148,6 +149,8 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 		return "is being created"
 	case x.GetStandby():
 		return "is a standby copy until a switchover or a failover"
+	case storagekind.Oversize(v) && c.Access != berthv1.AccessReadOnly:
+		return storagekind.OversizeReason
 	case x.GetMove() != nil && !incoming:
 		return "is being moved"
 	case len(volumerules.Uncopied(v)) > 0:

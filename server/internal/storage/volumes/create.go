@@ -110,9 +110,14 @@ func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *ber
 	view, least := m.cfg.Store.View(), uint64(0)
 	switch {
 	case spec.GetClone() != "":
+		sized := spec.GetSizeMib() > 0
 		source, err := volumerules.InheritFromClone(view, namespace, spec)
 		if err != nil {
 			return nil, err
+		}
+		_, snapshot, _ := strings.Cut(spec.GetClone(), "@")
+		if least = contentMiB(source, snapshot); !sized {
+			spec.SizeMib = max(spec.GetSizeMib(), least)
 		}
 		if node != nil && source.GetNodeId() != "" && node.GetId() != source.GetNodeId() {
 			return nil, problem.New(problem.Invalid, "node", "a clone is created on the node of its source, %s", source.GetNodeName()).WithRemedy("omit the node, and move the clone afterwards")

@@ -46,9 +46,11 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 		next.State.CopyMib = 0 // an earlier leader's
 	}
 	// The survey is outdated if the record has changed since the order, and only the leader can record it.
-	if proto.Equal(next, v) || m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}) == nil {
+	recorded := proto.Equal(next, v) || m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}) == nil
+	if scanning := needsSizeCheck(v) && survey.GetListed() && result.GetUsedMib() == 0; recorded && !scanning {
 		m.usage.surveyed.Store(v.GetState().GetId(), v.GetModifyRevision())
 	}
+	m.enforceSize(ctx, v, result.GetUsedMib())
 	return survey, nil
 }
 

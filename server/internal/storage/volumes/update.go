@@ -66,7 +66,10 @@ func (m *Manager) Update(ctx context.Context, v *berthv1.Volume, c Change) (_ *b
 	if err != nil || v.GetStatus() != berthv1.Volume_ready || v.GetState().GetMove() != nil {
 		return v, err
 	}
-	return m.await(ctx, v, stepUpdate, func(v *berthv1.Volume) bool { return !v.GetState().GetOutdated() })
+	if v, err = m.await(ctx, v, stepUpdate, func(v *berthv1.Volume) bool { return !v.GetState().GetOutdated() }); err == nil {
+		m.enforceSize(ctx, v, 0)
+	}
+	return v, err
 }
 
 func (m *Manager) awaitMove(ctx context.Context, v *berthv1.Volume, to volumerules.Place) (*berthv1.Volume, error) {

@@ -39,6 +39,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
         const actions = (
           <>
             <Grow volume={volume} />
+            {spec?.shared && <DeleteFiles volume={volume} />}
             <Rename volume={volume} onRenamed={(to) => navigate(volumeUrl(namespace, to))} />
           </>
         );
@@ -123,6 +124,27 @@ function Grow({ volume }: Props) {
     >
       <p>A volume cannot shrink afterwards.</p>
       <Field label="Size in MiB" name="size" type="number" required min={size} defaultValue={size} />
+    </Action>
+  );
+}
+
+function DeleteFiles({ volume }: Props) {
+  const { name, namespace } = volume;
+  return (
+    <Action
+      label="Delete files"
+      tone="danger"
+      title={`Delete files in volume ${name}?`}
+      need={needOf(volume)}
+      run={(form) =>
+        api.POST("/v1/volumes/{name}/delete-files", {
+          params: { path: { name } },
+          body: { namespace, paths: [form("path")] },
+        })
+      }
+    >
+      <p>The file, or the directory with all its content, is permanently deleted. It does not go to the recycle bin.</p>
+      <Field label="Path from the volume's root" name="path" required />
     </Action>
   );
 }

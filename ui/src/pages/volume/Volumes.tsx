@@ -71,7 +71,7 @@ export function Volumes() {
                   <>
                     <Badge status={v.status} /> {v.status_reason}
                     {v.state?.content_warning && <p>Suspect: {v.state.content_warning}</p>}
-                    {v.state && num(v.state.used_mib) > num(v.spec?.size_mib) && <p>{v.state.size_warning}</p>}
+                    {v.state?.size_warning && <p>{v.state.size_warning}</p>}
                   </>
                 ),
                 Node: (v) => v.node_id && <Link href={nodeUrl(v.node_id)}>{v.node_name}</Link>,

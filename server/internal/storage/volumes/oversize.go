@@ -1,0 +1,97 @@
+package volumes
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
+)
+
+// oversizeLevel is the feature level from which a shared volume is read-only while it exceeds its size.
+const oversizeLevel = 5
+
+// needsSizeCheck reports whether only Berth's measurements hold a volume to its size.
+func needsSizeCheck(v *berthv1.Volume) bool {
+	return v.GetSpec().GetShared() && v.GetState().GetHandle()[storagekind.QuotaHandle] == ""
+}
+
+// enforceSize records whether a shared volume exceeds its size, and notifies the nodes that have it open. usedMiB
+// is 0 if it is unknown. The next measurement makes up for a failure, and a restricted node asks when to stop.
+func (m *Manager) enforceSize(ctx context.Context, v *berthv1.Volume, usedMiB uint64) {
+	if !needsSizeCheck(v) || m.cfg.Store.FeatureLevel() < oversizeLevel || usedMiB <= volumerules.Size(v) && v.GetState().GetOversizeMib() == 0 {
+		return
+	}
+	err := m.set(ctx, v, func(next *berthv1.Volume) {
+		if usedMiB > volumerules.Size(next) {
+			next.State.OversizeMib = usedMiB
+		} else if usedMiB > 0 || !storagekind.Oversize(next) {
+			next.State.OversizeMib = 0
+		}
+	})
+	if err == nil {
+		err = m.notifyWriters(ctx, v)
+	}
+	if err != nil {
+		m.cfg.Log.Warn("cannot apply the size of a shared volume on all nodes", slog.String("namespace", v.GetNamespace()), slog.String("volume", v.GetName()), slog.Any("error", err))
+	}
+}
+
+func (m *Manager) notifyWriters(ctx context.Context, v *berthv1.Volume) error {
+	view := m.cfg.Store.View()
+	v = volumerules.Stored(view, v)
+	var nodes []string
+	for _, w := range v.GetState().GetWriters() {
+		if !slices.Contains(nodes, w.GetNodeId()) && !volumerules.Silent(view.Node(w.GetNodeId())) {
+			nodes = append(nodes, w.GetNodeId())
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var group errgroup.Group
+	for _, node := range nodes { // all at once, so that a hung node delays no other
+		group.Go(func() error {
+			_, err := m.order(ctx, view, v, node, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_restrict})
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+// DeleteFiles deletes files and directories in a shared volume, and returns the volume afterwards.
+func (m *Manager) DeleteFiles(ctx context.Context, v *berthv1.Volume, paths []string) (*berthv1.Volume, error) {
+	paths, err := storagekind.CleanVolumePaths(paths)
+	if err != nil {
+		return nil, err
+	}
+	if !v.GetSpec().GetShared() {
+		return nil, problem.New(problem.Invalid, "name", "volume %s is not shared", v.GetName()).WithRemedy("delete its files in a task")
+	}
+	if err := checkIdle(v); err != nil {
+		return nil, err
+	}
+	result, err := m.order(ctx, m.cfg.Store.View(), v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_delete_files, Paths: paths})
+	if err != nil {
+		return nil, problem.From(err)
+	}
+	m.usage.volumes.Store(v.GetState().GetId(), Usage{UsedMiB: result.GetUsedMib()})
+	m.enforceSize(ctx, v, result.GetUsedMib())
+	return volumerules.Stored(m.cfg.Store.View(), v), nil
+}
+
+// contentMiB returns the size that a clone of a shared volume, or of its snapshot, needs. It returns 0 if the content
+// cannot exceed the source's size.
+func contentMiB(source *berthv1.Volume, snapshot string) uint64 {
+	switch {
+	case !needsSizeCheck(source):
+		return 0
+	case snapshot != "":
+		return volumerules.SnapshotOf(source, snapshot).GetUsedMib()
+	}
+	return source.GetState().GetOversizeMib()
+}
