@@ -127,7 +127,12 @@ test("promote a canary, then revert, scale, stop and start", async ({ page }) =>
   await tab(page, "Versions");
   await expect(card(page, "Version 2").locator("del")).toContainText("v1");
   await shot(page, "versions");
-  await confirm(page, card(page, "Version 1"), "Revert", "updated or replaced");
+  await button(card(page, "Version 1"), "Revert").click();
+  const dialog = page.getByRole("dialog");
+  await button(dialog, "Revert").click();
+  await expect(dialog).toContainText("This stops 1 instance of group web.");
+  await button(dialog, "Confirm").click();
+  await expect(dialog).toHaveCount(0);
   expect(berth("job", "inspect", "web")).toContain("v1 ");
 });
 

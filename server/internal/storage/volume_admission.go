@@ -117,11 +117,16 @@ func checkInstanceVolumes(ctx context.Context, s *feature.Submission) error {
 		WithRemedy("lower the count, delete volumes, or ask an operator to raise max_count in the namespace's limits")
 }
 
-// checkUnsizedVolume refuses a volume without a size if the limits forbid those.
+// checkUnsizedVolume refuses a volume without a size if the limits forbid those. Such a volume would escape a
+// storage quota, so a tenant that has one needs a limit that allows it.
 func checkUnsizedVolume(ctx context.Context, view *state.View, namespace string) error {
-	if l := rpc.LimitsOf(ctx, view, namespace); l != nil && l.UnsizedVolumes != nil && !l.GetUnsizedVolumes() {
-		return problem.New(problem.Denied, "size", "namespace %q allows only volumes with a size", namespace).
-			WithRemedy("give a size, such as -size 10GiB, or ask an operator to set the limit unsized_volumes")
+	allowed := !rpc.IsTenant(ctx) || view.Namespace(namespace).GetQuota().GetStorageMib() == 0
+	if l := rpc.LimitsOf(ctx, view, namespace); l != nil && l.UnsizedVolumes != nil {
+		allowed = l.GetUnsizedVolumes()
 	}
-	return nil
+	if allowed {
+		return nil
+	}
+	return problem.New(problem.Denied, "size", "namespace %q allows only volumes with a size", namespace).
+		WithRemedy("give a size, such as -size 10GiB, or ask an operator to set the limit unsized_volumes")
 }

@@ -79,7 +79,9 @@ function VMImages() {
                     >
                       <p>
                         The version imported on {time(i.import_time)} ({bytes(i.size)}) is permanently deleted from
-                        every server. {i.template && i.extra_disks.length > 0 && "So are the images of its other disks. "}This fails while a job or a deleted VM uses it.
+                        every server.{" "}
+                        {i.template && i.extra_disks.length > 0 && "So are the images of its other disks. "}This fails
+                        while a job or a deleted VM uses it.
                       </p>
                     </Action>
                   </div>

@@ -102,7 +102,7 @@ func newestDeployment(view *state.View, job *berthv1.Job) (newest *berthv1.Deplo
 
 func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) (*berthv1.RegisterJobResponse, error) {
 	ns := rpc.NamespaceOf(q)
-	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
+	choose := func(view *state.View) (registration, error) {
 		stored, err := findJob(view, ns, q.GetJob())
 		if err != nil {
 			return registration{}, err
@@ -114,13 +114,17 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 		if err != nil {
 			return registration{}, err
 		}
-		r, err := s.admitted(ctx, &feature.Submission{Op: feature.OpRevert, View: view, Job: withAutoscaledCounts(to, stored)})
+		r, err := s.admitted(ctx, &feature.Submission{Op: feature.OpRevert, DryRun: q.GetDryRun(), View: view, Job: withAutoscaledCounts(to, stored)})
 		if err != nil {
 			return registration{}, err
 		}
 		r.revertedTo, r.replaceDisks = to.GetVersion(), q.GetReplaceDisks()
 		return r, s.a.checkProtectedRevert(ctx, r.job, stored)
-	})
+	}
+	if q.GetDryRun() {
+		return s.dryRun(ctx, choose)
+	}
+	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), choose)
 }
 
 // revertTarget returns the version to revert to. Version 0 selects the latest stable one.

@@ -24,22 +24,26 @@ func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*
 		return nil, problem.New(problem.Invalid, "reason", "the reason has %d bytes; the limit is %d", len(q.GetReason()), maxReason)
 	}
 	stored := s.a.store.View().Job(rpc.NamespaceOf(q), q.GetJob())
-	if g := scaledGroup(stored, q.GetGroup()); g.Autoscaled() && !stored.GetStopped() {
+	if g := scaledGroup(stored, q.GetGroup()); g.Autoscaled() && !stored.GetStopped() && !q.GetDryRun() {
 		return s.scaleAutoscaled(ctx, q, g.GetName())
 	}
-	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
+	choose := func(view *state.View) (registration, error) {
 		stored, err := findJob(view, rpc.NamespaceOf(q), q.GetJob())
 		if err != nil {
 			return registration{}, err
 		}
 		r := registration{stored: stored, updatedBy: stored.GetUpdatedBy(), scaling: &berthv1.ScalingEvent{Group: q.GetGroup(), Count: q.GetCount(), Reason: q.GetReason()}}
 		if r.job, err = scale(stored, r.scaling); err == nil && r.scaling.GetCount() > r.scaling.GetPrevious() {
-			sub := &feature.Submission{Op: feature.OpScale, View: view, Job: r.job}
+			sub := &feature.Submission{Op: feature.OpScale, DryRun: q.GetDryRun(), View: view, Job: r.job}
 			err = s.a.admit(ctx, sub)
 			r.job, r.warnings = sub.Job, sub.Warnings
 		}
 		return r, err
-	})
+	}
+	if q.GetDryRun() {
+		return s.dryRun(ctx, choose)
+	}
+	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), choose)
 }
 
 // scale returns the job with a group's new count, and completes the scaling event.

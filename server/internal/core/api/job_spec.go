@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -12,6 +13,9 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
+	"github.com/berthd/berth/server/internal/core/resourcerules"
+	"github.com/berthd/berth/server/internal/core/rpc/fair"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/security/specsecret"
 	"github.com/berthd/berth/server/internal/storage/lineage"
@@ -29,21 +33,27 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	if err := s.a.admit(ctx, sub); err != nil {
 		return nil, err
 	}
-	job, stored := sub.Job, sub.Stored()
+	r := registration{job: sub.Job, stored: sub.Stored(), warnings: append(jobspec.Warnings(sub.Job), sub.Warnings...)}
+	return s.plan(ctx, view, r, q.GetDiff())
+}
+
+// plan returns what a registration would do. It modifies r.job.
+func (s jobService) plan(ctx context.Context, view *state.View, r registration, diff bool) (_ *berthv1.PlanJobResponse, err error) {
+	job, stored := r.job, r.stored
 	if err := s.a.checkProtectedVersion(ctx, job, stored); err != nil {
 		return nil, err
 	}
 	job.Version = stored.GetVersion() + 1
 	planned := job
-	if stored != nil && !stored.GetStopped() && !stored.Failed() && sameSpec(job, stored) {
+	if stored != nil && !stored.GetStopped() && !stored.Failed() && sameSpec(job, stored) && (r.scaling == nil || job.SameCounts(stored)) {
 		job.Version, planned = stored.GetVersion(), stored // with the fields that servers have set
-	} else {
+	} else if r.scaling == nil {
 		job.InheritCounts(stored)
 	}
 	resp := &berthv1.PlanJobResponse{
 		SpecRevision:  stored.GetSpecRevision(),
 		Changes:       job.GetVersion() != stored.GetVersion(),
-		Warnings:      append(jobspec.Warnings(job), sub.Warnings...),
+		Warnings:      r.warnings,
 		NextScheduled: nextRuns(job),
 	}
 	if resp.GetChanges() {
@@ -65,10 +75,25 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	for _, g := range resp.GetGroups() {
 		resp.Changes = resp.GetChanges() || g.GetPlaced() > 0 || g.GetStopped() > 0 || g.GetUpdated() > 0
 	}
-	if q.GetDiff() {
+	if diff {
 		resp.Diff = jobspec.Diff(stored, job)
 	}
 	return resp, nil
+}
+
+// dryRun is like register, but returns only the plan.
+func (s jobService) dryRun(ctx context.Context, choose func(*state.View) (registration, error)) (*berthv1.RegisterJobResponse, error) {
+	return fair.Compute(ctx, func() (*berthv1.RegisterJobResponse, error) {
+		view := s.a.store.View()
+		r, err := choose(view)
+		if err = cmp.Or(err, resourcerules.CheckUnowned(r.stored)); err != nil {
+			return nil, err
+		}
+		r.job = proto.CloneOf(r.job)
+		r.job.Stopped, r.job.Purge, r.job.Status = false, false, r.stored.GetStatus() // an earlier version has those of its time
+		plan, err := s.plan(ctx, view, r, false)
+		return &berthv1.RegisterJobResponse{Plan: plan}, err
+	})
 }
 
 func (s jobService) ValidateJob(ctx context.Context, q *berthv1.ValidateJobRequest) (*berthv1.ValidateJobResponse, error) {

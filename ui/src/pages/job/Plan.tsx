@@ -7,8 +7,8 @@ import { JobDiff } from "../../components/Diff";
 import { Card } from "../../components/layout";
 import { Warnings } from "../../components/Load";
 import { Table } from "../../components/Table";
-import { allocName, plural, sum } from "../../format";
 import { jobUrl } from "../../routes";
+import { effectsOf, totalsOf } from "./effects";
 import { Explanation } from "./Explanation";
 import { PublicationPlan, publish, type Publication } from "./publish";
 
@@ -20,10 +20,6 @@ interface Props {
   publication?: Publication;
   onRun: () => void;
 }
-
-/** totalsOf counts a group's changes. Without totals, there is no rollout and the first step is everything. */
-const totalsOf = (g: Api<"GroupOutcome">) =>
-  g.totals ?? { added: g.wanted, replaced: 0, updated: g.updated, removed: g.stopped };
 
 export function Plan({ job, plan, revision, publication, onRun }: Props) {
   const [, navigate] = useLocation();
@@ -41,14 +37,7 @@ export function Plan({ job, plan, revision, publication, onRun }: Props) {
     navigate(page);
   };
   const isNew = plan.spec_revision === "0";
-  const stopped = sum(plan.groups.map(totalsOf), (t) => t.replaced + t.removed);
-  const preempted = plan.groups.flatMap((g) => g.preemptions).map(allocName);
-  const effects = [
-    ...plan.replaced_disks.map((loss) => `This replaces disks that hold data. In ${loss}.`),
-    ...(stopped > 0 ? [`This stops or replaces ${plural(stopped, "instance")}.`] : []),
-    ...(preempted.length > 0 ? [`This preempts ${preempted.join(", ")}.`] : []),
-    ...plan.warnings,
-  ];
+  const effects = effectsOf(plan);
   const action = (
     <Action
       label="Run"

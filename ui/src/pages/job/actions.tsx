@@ -3,6 +3,7 @@ import { api } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Field } from "../../components/Action";
 import { plural, sum } from "../../format";
+import { confirmPlan } from "./effects";
 import { Launch } from "./launch";
 
 type Job = Api<"Job">;
@@ -48,22 +49,24 @@ export function JobActions({ job, status: { groups, failed } }: { job: Job; stat
 }
 
 export function Scale({ job, group }: { job: Job; group: Api<"GroupSummary"> }) {
-  const scale = (count: number) =>
+  const scale = (count: number, dry_run: boolean) =>
     api.POST("/v1/jobs/{job}/scale", {
       params: { path: { job: job.name } },
-      body: { namespace: job.namespace, group: group.group, count, reason: "web console" },
+      body: { namespace: job.namespace, group: group.group, count, reason: "web console", dry_run },
     });
   return (
     <Action
       label="Scale"
       title={`Scale ${job.name}.${group.group}`}
       need={["lifecycle", job.namespace]}
-      run={(form) => scale(Number(form("count")))}
+      run={(form, accepted) => {
+        const count = Number(form("count"));
+        return confirmPlan(scale(count, true), accepted, () => scale(count, false));
+      }}
     >
       <Field label="Instances" name="count" type="number" min={0} required defaultValue={group.wanted} />
       <p>
-        A count below {group.wanted} stops the instances with the highest indexes, and moves their persistent disks to
-        the recycle bin.
+        A count below {group.wanted} stops the instances with the highest indexes. You confirm that in the next step.
       </p>
     </Action>
   );
@@ -73,17 +76,23 @@ export function Scale({ job, group }: { job: Job; group: Api<"GroupSummary"> }) 
 export function Revert({ job, version }: { job: Job; version: string }) {
   const target = version === "0" ? "the latest stable version" : `version ${version}`;
   const body = { namespace: job.namespace, version, check: true, check_revision: job.spec_revision };
+  const revert = (options: { dry_run?: boolean; replace_disks?: boolean }) =>
+    api.POST("/v1/jobs/{job}/revert", { params: { path: { job: job.name } }, body: { ...body, ...options } });
   return (
     <Action
       label="Revert"
       tone="danger"
       title={`Revert ${job.name} to ${target}?`}
       need={["submit", job.namespace]}
-      run={() => api.POST("/v1/jobs/{job}/revert", { params: { path: { job: job.name } }, body })}
+      run={(_, accepted) =>
+        confirmPlan(revert({ dry_run: true }), accepted, (plan) =>
+          revert({ replace_disks: plan.replaced_disks.length > 0 }),
+        )
+      }
     >
       <p>
-        Instances of version {job.version} are updated or replaced. If a VM's image differs, its root disk moves to the
-        recycle bin. If a machine's image differs, it is reinstalled and its root disk is erased.
+        The job gets that version's spec, including its counts. If that stops or replaces instances, or affects their
+        disks, you confirm the plan in the next step.
       </p>
     </Action>
   );

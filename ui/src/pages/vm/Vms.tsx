@@ -185,8 +185,8 @@ function BulkActions({ vms, onDone }: { vms: VmInfo[]; onDone: (vm: VmInfo) => v
         run={() => each(deleteVm)}
       >
         <p>
-          This deletes {vms.map((vm) => `${vm.namespace}/${vm.name}`).join(", ")}. They move to the recycle
-          bin with their own disks, and are destroyed when their retention expires.
+          This deletes {vms.map((vm) => `${vm.namespace}/${vm.name}`).join(", ")}. They move to the recycle bin with
+          their own disks, and are destroyed when their retention expires.
         </p>
         {jobs.length > 0 && <p>These jobs are purged with all of their tasks: {jobs.join(", ")}.</p>}
       </Action>
