@@ -25,6 +25,7 @@ const (
 // watch is what the monitor remembers about an attachment; guarded by Manager.mu.
 type watch struct {
 	checked         time.Time // when the pool was last asked
+	monitored       time.Time // when the last periodic check ran
 	namespace, name string
 	usage           storage.Usage
 	failed          map[string]bool // allocations that were stopped
@@ -72,7 +73,7 @@ func (m *Manager) isDue(a *attachment) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w := m.watches[a.name()]
-	return w == nil || !a.volume.isShared() || len(a.Users) == 0 || a.Lost != "" || time.Since(w.checked) >= sharedInterval
+	return w == nil || !a.volume.isShared() || len(a.Users) == 0 || a.Lost != "" || time.Since(w.monitored) >= sharedInterval
 }
 
 func (m *Manager) monitor(ctx context.Context, seen *attachment) {
@@ -133,6 +134,9 @@ func (m *Manager) inspect(ctx context.Context, a *attachment, periodic bool) {
 	ask := !slow || err != nil || periodic && (a.Searching || a.Unreported || time.Since(w.checked) >= fenceInterval)
 	if w.usage = usage; ask {
 		w.checked = time.Now()
+	}
+	if periodic {
+		w.monitored = time.Now()
 	}
 	m.mu.Unlock()
 	if checker, ok := a.volume.backend.(storage.Checker); ok && ask {

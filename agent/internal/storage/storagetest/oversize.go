@@ -86,6 +86,7 @@ func testExcess(t *testing.T, f *fixture) {
 	delay.Poll(t.Context(), time.Minute, func() bool { _, err := f.Open(t.Context(), late); return err == nil })
 	wantWrites(nil, dir, task, subpath)
 	wantWrites(unix.EROFS, reader)
+	f.Release("b")
 
 	v.Volume.Spec.SizeMib = 16
 	f.Do(berthv1.VolumeOrder_update, v, "")

@@ -15,7 +15,7 @@ import (
 
 // Mount identifies a mount in any mount namespace of the host.
 type Mount struct {
-	// PID is the oldest process of the namespace, and Path is relative to its root.
+	// PID is the oldest process of the namespace, or 0 for the agent's own. Path is relative to its root.
 	PID, ID int
 	Path    string
 }
@@ -56,6 +56,7 @@ func shows(m, volume *mountinfo.Info) bool {
 }
 
 // namespaceOwners returns the oldest process of each mount namespace, which is the most likely to last as long.
+// It returns 0 for the agent's own, whose oldest process may be a kernel thread with another root.
 func namespaceOwners() (pids []int, _ error) {
 	type process struct {
 		pid   int
@@ -77,10 +78,12 @@ func namespaceOwners() (pids []int, _ error) {
 			oldest[namespace] = p
 		}
 	}
+	own, _ := os.Readlink(procPath(0, "ns/mnt"))
+	delete(oldest, own)
 	for _, p := range oldest {
 		pids = append(pids, p.pid)
 	}
-	return pids, err
+	return append(pids, 0), err
 }
 
 // startTime returns when a process started, in clock ticks from 1. It returns 0 if the process has exited.
@@ -95,4 +98,7 @@ func startTime(pid int) uint64 {
 	return ticks + 1
 }
 
-func procPath(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
+// procPath returns the path of a process's file. The PID 0 is the caller.
+func procPath(pid int, name string) string {
+	return "/proc/" + strconv.Itoa(cmp.Or(pid, os.Getpid())) + "/" + name
+}

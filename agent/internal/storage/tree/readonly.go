@@ -2,6 +2,7 @@ package tree
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -67,6 +68,7 @@ func remountAll(mounts []Mount, readOnly bool) (failures error) {
 		attr = &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
 	}
 	for _, m := range mounts {
+		m.PID = cmp.Or(m.PID, os.Getppid()) // this process leaves the agent's namespace
 		if err := remount(proc, m, attr); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			failures = errors.Join(failures, fmt.Errorf("remounting %s of process %d: %w", m.Path, m.PID, err))
 		}

@@ -155,7 +155,8 @@ func TestDestroyingADeletedVMDestroysAllItsVolumes(t *testing.T) {
 	go func() { answer <- c.rest(c.tokens["shop"], "DELETE", "/v1/recycle/"+root.GetState().GetId(), "") }()
 	for _, v := range []*berthv1.Volume{root, data} {
 		c.until("the destruction", func() bool { return volumerules.Stored(c.view(), v).GetStatus() == berthv1.Volume_deleting })
-		c.update(func(tx *state.Tx) { tx.DeleteVolume(volumerules.Stored(c.view(), v)) })
+		stored := volumerules.Stored(c.view(), v)
+		c.update(func(tx *state.Tx) { tx.DeleteVolume(stored) })
 	}
 	(<-answer).contains(t, 200, "")
 }

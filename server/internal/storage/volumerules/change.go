@@ -183,7 +183,8 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 	if Size(next) > Size(stored) {
 		s = withoutExcess(s, stored)
 	}
-	growth := requested(stored, next)
+	place, mib := PlaceOf(next), requested(stored, next)
+	growth := mib
 	if copyMiB := next.GetState().GetCopyMib(); s.FeatureLevel() >= JobDiskLevel { // a namespace at its quota must still get its backups
 		growth -= copyMiB - min(copyMiB, stored.GetState().GetCopyMib())
 	}

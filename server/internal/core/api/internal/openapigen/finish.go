@@ -61,7 +61,10 @@ func finishPaths(paths object) error {
 	}
 	// Two templates for one path are not allowed, and a dot in a name confuses tools.
 	put := paths.object("/v1/namespaces/{namespace.name}").object("put")
-	put["parameters"] = []any{object{"name": "name", "in": "path", "required": true, "schema": object{"type": "string"}}}
+	put["parameters"] = []any{
+		object{"name": "name", "in": "path", "required": true, "schema": object{"type": "string"}},
+		parameter("query", "create_only", "Fail if the namespace exists.", "boolean"),
+	}
 	paths.object("/v1/namespaces/{name}")["put"] = put
 	delete(paths, "/v1/namespaces/{namespace.name}")
 
