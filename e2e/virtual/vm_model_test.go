@@ -34,16 +34,8 @@ func TestVMsMatchTheirModel(t *testing.T) {
 		target := t.TempDir()
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &vmModel{volumeModel: newVolumeModel(t, uint64(seed)), vms: vmStates{}, backups: map[string]vmBackup{}}
+				m := newVMModel(t, uint64(seed), target)
 				defer m.close()
-				for _, a := range m.agents {
-					a.crash()
-					a.extra = []drivers.Driver{wholeVM{poolVM{Driver: mock.New(a.host), host: a, guests: m.guests}, &m.opened}}
-					a.start()
-				}
-				m.setUp(target)
-				m.owner = m.tenants[0]
-				m.blank = m.createEmpty(m.owner, "blank", []string{"local", sharedPool}[seed%2])
 				for range 3 {
 					for _, i := range m.rng.Perm(len(vmOperations)) {
 						for len(m.vms) == 0 {
@@ -119,6 +111,20 @@ type vmModel struct {
 	// backups has the last backup of each existing VM.
 	backups map[string]vmBackup
 	added   int
+}
+
+// newVMModel returns a cluster without VMs, whose backup target is a directory. The caller closes it.
+func newVMModel(t *testing.T, seed uint64, target string) *vmModel {
+	m := &vmModel{volumeModel: newVolumeModel(t, seed), vms: vmStates{}, backups: map[string]vmBackup{}}
+	for _, a := range m.agents {
+		a.crash()
+		a.extra = []drivers.Driver{wholeVM{poolVM{Driver: mock.New(a.host), host: a, guests: m.guests}, &m.opened}}
+		a.start()
+	}
+	m.setUp(target)
+	m.owner = m.tenants[0]
+	m.blank = m.createEmpty(m.owner, "blank", []string{"local", sharedPool}[seed%2])
+	return m
 }
 
 func (m *vmModel) service() berthv1.VMServiceClient   { return berthv1.NewVMServiceClient(m.conn()) }
