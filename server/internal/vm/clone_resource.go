@@ -85,10 +85,11 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 	for _, disk := range append(from.qemuDisks(), &berthv1.QemuDisk{Name: stateDisk}) {
 		name := disk.GetName()
 		block, volume := spec.Disk(name), o.volumes[strings.TrimPrefix(name, stateDisk)]
+		attached := block.GetVolume() != "" && volumerules.Find(view, c.namespace, block.GetVolume()) != nil
 		switch {
 		case volumerules.IsRecovery(disk) && !o.recycled:
 			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
-		case block.GetVolume() != "" && (o.same || o.recycled || block.GetReadOnly()) && volumerules.Find(view, c.namespace, block.GetVolume()) != nil:
+		case attached && (o.same || block.GetReadOnly()):
 			if !block.GetReadOnly() && !o.recycled {
 				warnings = append(warnings, "the attached volume "+block.GetVolume()+" keeps its current content")
 			}
@@ -98,6 +99,12 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 				own.RecycledId = from.resolved.Disk(name).GetRecycledId()
 			}
 			fitBlock(block, volume)
+		case attached && o.recycled && name == vmkind.RootDisk:
+			return definition{}, nil, problem.New(problem.Conflict, "name", "a VM of another name cannot write to the attached volume %s, which is the root disk", block.GetVolume()).
+				WithRemedy("recover the VM under its own name, %s", o.resource.GetName())
+		case attached && o.recycled: // another VM may be using the volume by now
+			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
+			warnings = append(warnings, "the VM has no disk "+name+", because a VM of another name does not get the writable attached volume "+block.GetVolume())
 		case name == vmkind.RootDisk && o.recycled:
 			return definition{}, nil, problem.New(problem.Conflict, "disks", "volume %s, which is the VM's root disk, no longer exists", block.GetVolume()).
 				WithRemedy("restore it first, with %s %s", problem.Command("berth volume restore"), block.GetVolume())

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 func clonesOf(disks ...string) map[string]*berthv1.VolumeSpec {
@@ -56,6 +57,32 @@ func TestSeed(t *testing.T) {
 	o.volumes = clonesOf("data")
 	if _, _, err := (creation{name: "db"}).seedOf(view, o); !problem.Is(err, problem.Conflict) {
 		t.Errorf("without a root disk: %v", err)
+	}
+}
+
+func TestRecoveryUnderAnotherNameWritesToNoAttachedVolume(t *testing.T) {
+	store := state.New()
+	store.Update(1, time.Time{}, func(tx *state.Tx) {
+		for _, name := range []string{"live", "tools"} {
+			tx.PutVolume(volumerules.New("shop", name, name, &berthv1.VolumeSpec{}, nil))
+		}
+	})
+	recoverAs := func(name string, disks ...*berthv1.VMDisk) (definition, []string, error) {
+		o := &origin{recycled: true, same: name == "db", resource: &berthv1.Resource{Kind: "vm", Namespace: "shop", Name: "db", Spec: resource.Encode(&berthv1.VM{Disks: disks})}}
+		if disks[0].GetName() != vmkind.RootDisk {
+			o.volumes = clonesOf("root")
+		}
+		return creation{namespace: "shop", name: name}.seedOf(store.View(), o)
+	}
+	data, tools := &berthv1.VMDisk{Name: "data", Volume: "live"}, &berthv1.VMDisk{Name: "tools", Volume: "tools", ReadOnly: true}
+	if seed, warnings, err := recoverAs("db-old", data, tools); err != nil || len(warnings) != 1 || seed.spec.Disk("data") != nil || seed.spec.Disk("tools") == nil {
+		t.Errorf("under another name: %v, %q, %v", seed.spec, warnings, err)
+	}
+	if seed, _, err := recoverAs("db", data, tools); err != nil || seed.spec.Disk("data").GetVolume() != "live" {
+		t.Errorf("under its own name: %v, %v", seed.spec, err)
+	}
+	if _, _, err := recoverAs("db-old", &berthv1.VMDisk{Name: "root", Volume: "live"}); !problem.Is(err, problem.Conflict) {
+		t.Errorf("with an attached root disk: %v", err)
 	}
 }
 
