@@ -143,6 +143,10 @@ func TestDeletedVMIsOneItem(t *testing.T) {
 	c.remove("db")
 
 	c.await("volumes/db.data/restore", `{"namespace": "shop", "force": true, "new_name": "rescued"}`).contains(t, 200, "")
+	c.call("shop", "DELETE", "volumes/rescued?namespace=shop", 200, "")
+	if bin := c.bin(); len(bin) != 2 || !slices.Equal(bin[0].GetVolumes(), []string{"db.root"}) || bin[1].GetVolume() != "rescued" {
+		t.Errorf("the rescued disk must be an item of its own: %v", bin)
+	}
 	c.await("vms/db/restore", inShop).contains(t, 200, "the VM has no disk data")
 }
 

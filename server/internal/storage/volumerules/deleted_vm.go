@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -58,6 +59,23 @@ func DefinitionOnly(v *berthv1.Volume) bool {
 	return v.GetState().GetDeletedVm() != nil && v.GetState().GetPool() == ""
 }
 
+// Disown removes a volume's ID from the definition that holder stores, if it stores one.
+func Disown(holder *berthv1.Volume, id string) (err error) {
+	encoded, r := holder.GetState().GetDeletedVm(), new(berthv1.Resource)
+	if err := proto.Unmarshal(encoded, r); err != nil || encoded == nil {
+		return err
+	}
+	resolved := vmkind.VMResolved(r)
+	for _, disk := range resolved.GetDisks() {
+		if disk.GetRecycledId() == id {
+			disk.RecycledId = "" // the disk stays listed, so that a recovery warns of it
+		}
+	}
+	r.Resolved = resource.Encode(resolved)
+	holder.State.DeletedVm, err = proto.Marshal(r)
+	return err
+}
+
 // ID returns the item's ID in the recycle bin.
 func (vm *DeletedVM) ID() string { return vm.Holder.GetState().GetId() }
 
@@ -65,8 +83,8 @@ func (vm *DeletedVM) ID() string { return vm.Holder.GetState().GetId() }
 func (vm *DeletedVM) RecordIDs() []string {
 	ids := []string{vm.ID()}
 	for _, disk := range vm.Resolved.GetDisks() {
-		if disk.GetRecycledId() != vm.ID() {
-			ids = append(ids, disk.GetRecycledId())
+		if id := disk.GetRecycledId(); id != "" && id != vm.ID() {
+			ids = append(ids, id)
 		}
 	}
 	return ids

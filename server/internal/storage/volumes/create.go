@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -212,6 +213,12 @@ func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bo
 			return false, err
 		}
 	}
+	// After an interrupted Restore, or one by an earlier release, a deleted VM still lists the volume.
+	if !inBin && v.GetState().GetVmId() == "" {
+		if err := m.disown(ctx, v); err != nil {
+			return false, err
+		}
+	}
 	v, err = m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {
 		if !volumerules.Deleted(next) {
 			if inBin {
@@ -321,8 +328,29 @@ func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string, f
 	})
 	if problem.Is(err, problem.Exists) {
 		return nil, problem.From(err).WithRemedy("choose a free name with %s %s NEW_NAME", problem.Command("berth volume restore"), volumerules.Name(v))
-	} else if err == nil && renamed {
+	} else if err != nil {
+		return restored, err
+	}
+	if err := m.disown(ctx, restored); err != nil { // Delete tries again
+		m.cfg.Log.Warn("a deleted VM still lists a restored volume", slog.String("namespace", v.GetNamespace()), slog.String("volume", restored.GetName()), slog.Any("error", err))
+	}
+	if renamed {
 		m.relabel(ctx, restored)
 	}
-	return restored, err
+	return restored, nil
+}
+
+// disown removes a volume that has left the recycle bin from the deleted VM that it was a disk of, if any.
+func (m *Manager) disown(ctx context.Context, v *berthv1.Volume) error {
+	id := v.GetState().GetId()
+	for _, vm := range volumerules.DeletedVMs(m.cfg.Store.View(), v.GetNamespace()) {
+		if vm.ID() == id || !slices.Contains(vm.RecordIDs(), id) {
+			continue
+		}
+		_, err := m.update(ctx, vm.Holder, func(_ *state.View, next *berthv1.Volume) error { return volumerules.Disown(next, id) })
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return err
+		}
+	}
+	return nil
 }
