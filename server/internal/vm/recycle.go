@@ -58,6 +58,11 @@ func (s *service) keepDefinition(ctx context.Context, d definition) error {
 	if view.FeatureLevel() < anyDefinitionLevel && (proto.Size(holder) > maxOldRecord || volumerules.DefinitionOnly(holder)) {
 		return controllers.Waiting("the recycle bin can hold this VM once all servers are upgraded")
 	}
+	if volumerules.DefinitionOnly(holder) { // a real volume is checked when it moves to the recycle bin
+		if err := volumerules.CheckBinLimit(view, holder); err != nil {
+			return err
+		}
+	}
 	return s.putVolume(ctx, holder)
 }
 

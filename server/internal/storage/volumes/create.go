@@ -26,8 +26,6 @@ import (
 const (
 	// probeWait is how long a creation waits for the first reports on a new pool.
 	probeWait = 15 * time.Second
-	// maxDeleted limits the volumes in a namespace's recycle bin.
-	maxDeleted = 1000
 	// nodeSample is the number of nodes whose free space is compared for a local volume.
 	nodeSample = 64
 )
@@ -282,11 +280,10 @@ func checkDeletable(view *state.View, v *berthv1.Volume, purge, force bool) erro
 	if err := volumerules.Pinned(v); err != nil && v.GetStatus() == berthv1.Volume_ready {
 		return err
 	}
-	if !purge && len(Bin(view, v.GetNamespace())) >= maxDeleted {
-		return problem.New(problem.Exhausted, "purge", "the recycle bin of namespace %q has reached its limit of %d volumes", v.GetNamespace(), maxDeleted).
-			WithRemedy("use -purge, or remove volumes from the recycle bin")
+	if purge {
+		return nil
 	}
-	return nil
+	return volumerules.CheckBinLimit(view, v)
 }
 
 // Bin returns the deleted volumes of a namespace, or of all if it is empty, oldest first.

@@ -1,0 +1,28 @@
+package volumerules
+
+import (
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// maxDeleted limits the volumes in a namespace's recycle bin and, separately, its DefinitionOnly records.
+const maxDeleted = 1000
+
+// CheckBinLimit returns an error if the recycle bin cannot hold another record like v.
+func CheckBinLimit(s State, v *berthv1.Volume) error {
+	count := 0
+	for other := range s.Volumes(v.GetNamespace()) {
+		if Deleted(other) && DefinitionOnly(other) == DefinitionOnly(v) {
+			count++
+		}
+	}
+	switch {
+	case count < maxDeleted:
+		return nil
+	case DefinitionOnly(v):
+		return problem.New(problem.Exhausted, "name", "the recycle bin of namespace %q has reached its limit of %d VMs without volumes", v.GetNamespace(), maxDeleted).
+			WithRemedy("remove some with %s", problem.Command("berth recycle delete"))
+	}
+	return problem.New(problem.Exhausted, "purge", "the recycle bin of namespace %q has reached its limit of %d volumes", v.GetNamespace(), maxDeleted).
+		WithRemedy("use -purge, or remove volumes from the recycle bin")
+}
