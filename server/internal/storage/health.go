@@ -89,7 +89,11 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 		add("snapshot", "has missed a scheduled snapshot", x.GetSnapshotError(), false)
 	}
 	if storagekind.Oversize(v) {
-		add("size", "is read-only, because it holds more than its size", fmt.Sprintf("%d of %d MiB are in use", x.GetOversizeMib(), v.GetSpec().GetSizeMib()), true)
+		summary, old := "is read-only, because it holds more than its size", volumerules.OldWriters(r.View, v)
+		if old != "" {
+			summary = "holds more than its size, and is read-only on upgraded nodes only"
+		}
+		add("size", summary, fmt.Sprintf("%d of %d MiB are in use%s", x.GetOversizeMib(), v.GetSpec().GetSizeMib(), old), true)
 	} else if size := x.GetSizeMib(); v.GetSpec().GetShared() && size > 0 && usedMiB > size {
 		add("size", "holds more than its size", fmt.Sprintf("%d of %d MiB are in use", usedMiB, size), false)
 	} else if v.GetSpec().GetShared() && usedMiB == 0 && r.Leading < measureGrace {

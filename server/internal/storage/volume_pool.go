@@ -42,7 +42,7 @@ func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 	if v.GetState() != nil {
 		v.State.UsedMib = s.a.Volumes.Usage(v).UsedMiB
 		v.State.Restore = s.a.Volumes.WithProgress(s.a.Store.View(), v.GetNamespace(), v.GetState().GetRestore())
-		v.State.SizeWarning = volumerules.SizeWarning(v, v.GetState().GetUsedMib())
+		v.State.SizeWarning = volumerules.SizeWarning(s.a.Store.View(), v, v.GetState().GetUsedMib())
 	}
 	return v
 }

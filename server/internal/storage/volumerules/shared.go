@@ -2,6 +2,8 @@ package volumerules
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +17,27 @@ import (
 
 // SharedLevel is the feature level that introduced shared volumes.
 const SharedLevel = 4
+
+// OversizeLevel is the feature level from which a shared volume is read-only while it exceeds its size.
+const OversizeLevel = 5
+
+// EnforcesSize reports whether a node's agent can make a shared volume read-only, and delete its files.
+func EnforcesSize(n *berthv1.Node) bool { return n.AgentFeatureLevel() >= OversizeLevel }
+
+// OldWriters returns a clause that names the nodes that can still write to an oversized volume, or "".
+func OldWriters(s State, v *berthv1.Volume) string {
+	var names []string
+	for _, w := range v.GetState().GetWriters() {
+		if n := s.Node(w.GetNodeId()); n != nil && !w.GetReadOnly() && !EnforcesSize(n) {
+			names = append(names, n.GetName())
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names)
+	return "; running tasks can still write on nodes whose agents are not upgraded: " + strings.Join(slices.Compact(names), ", ")
+}
 
 // excludesOn is Excludes for any volume. On a shared volume, only the access modes matter.
 func (c Claim) excludesOn(v *berthv1.Volume, other Claim) bool {
@@ -55,10 +78,10 @@ func checkShared(s State, stored, next *berthv1.Volume) error {
 }
 
 // SizeWarning returns VolumeState.size_warning for a volume with this usage.
-func SizeWarning(v *berthv1.Volume, usedMiB uint64) string {
+func SizeWarning(s State, v *berthv1.Volume, usedMiB uint64) string {
 	switch {
 	case storagekind.Oversize(v):
-		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), Size(v), storagekind.OversizeReason)
+		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), Size(v), storagekind.OversizeReason) + OldWriters(s, v)
 	case v.GetSpec().GetShared() && usedMiB > Size(v):
 		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, Size(v))
 	}

@@ -88,11 +88,20 @@ func TestExcessCountsAgainstTheQuota(t *testing.T) {
 	other := volume("other", 30, isShared, func(v *berthv1.Volume) { v.Namespace = "small" })
 	stored := holding(10, 80)
 	s := world(stored)
-	if got := NamespaceMiB(s, "small"); got != 80 || !strings.Contains(SizeWarning(stored, 80), "read-only") || SizeWarning(holding(80, 80), 80) != "" {
-		t.Errorf("the volume counts with %d MiB, and has the warning %q", got, SizeWarning(stored, 80))
+	if got := NamespaceMiB(s, "small"); got != 80 || !strings.Contains(SizeWarning(s, stored, 80), "read-only") || SizeWarning(s, holding(80, 80), 80) != "" {
+		t.Errorf("the volume counts with %d MiB, and has the warning %q", got, SizeWarning(s, stored, 80))
 	}
 	wantError(t, "another volume", CheckChange(s, nil, other), "storage quota")
 	wantError(t, "a larger measurement", CheckChange(s, stored, holding(10, 500)), "")
 	wantError(t, "a growth within the quota", CheckChange(s, stored, holding(100, 80)), "")
 	wantError(t, "a growth to an excess above the quota", CheckChange(world(holding(10, 500)), holding(10, 500), holding(500, 500)), "storage quota")
+}
+
+func TestSizeWarningNamesOldWriters(t *testing.T) {
+	s := world(node("n1", func(n *berthv1.Node) { n.FeatureLevel = OversizeLevel - 1 }))
+	v := volume("data", 1, isShared, openBy(alloc("a", "n1", shared)), openBy(alloc("b", "n1", shared)), openBy(alloc("a", "n2", shared)))
+	v.State.OversizeMib = 2
+	if got := SizeWarning(s, v, 2); !strings.HasSuffix(got, "not upgraded: n1") {
+		t.Errorf("the warning is %q", got)
+	}
 }

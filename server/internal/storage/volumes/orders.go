@@ -118,7 +118,7 @@ func (m *Manager) order(ctx context.Context, view *state.View, v *berthv1.Volume
 func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
 	place := volumerules.PlaceOf(v)
 	if v.GetSpec().GetShared() {
-		return nodeForShared(view, v)
+		return nodeForShared(view, v, anyNode)
 	}
 	for _, w := range v.GetState().GetWriters() {
 		unreachable := volumerules.Silent(view.Node(w.GetNodeId()))
@@ -130,14 +130,14 @@ func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
 }
 
 // nodeForShared is nodeFor for a shared volume, which any node can open in addition to its writers.
-func nodeForShared(view *state.View, v *berthv1.Volume) (string, error) {
+func nodeForShared(view *state.View, v *berthv1.Volume, accept func(*berthv1.Node) bool) (string, error) {
 	pool, place := volumerules.Pool{Name: v.GetState().GetPool()}, volumerules.PlaceOf(v)
 	for _, w := range v.GetState().GetWriters() {
-		if w.GetFault() == "" && pool.Serves(view.Node(w.GetNodeId())) {
+		if n := view.Node(w.GetNodeId()); w.GetFault() == "" && pool.Serves(n) && accept(n) {
 			return w.GetNodeId(), nil
 		}
 	}
-	return nodeIn(view, place, v.GetState().GetId(), anyNode)
+	return nodeIn(view, place, v.GetState().GetId(), accept)
 }
 
 func anyNode(*berthv1.Node) bool { return true }

@@ -13,9 +13,6 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// oversizeLevel is the feature level from which a shared volume is read-only while it exceeds its size.
-const oversizeLevel = 5
-
 // needsSizeCheck reports whether only Berth's measurements hold a volume to its size.
 func needsSizeCheck(v *berthv1.Volume) bool {
 	return v.GetSpec().GetShared() && v.GetState().GetHandle()[storagekind.QuotaHandle] == ""
@@ -24,7 +21,7 @@ func needsSizeCheck(v *berthv1.Volume) bool {
 // enforceSize records whether a shared volume exceeds its size, and notifies the nodes that have it open. usedMiB
 // is 0 if it is unknown. The next measurement makes up for a failure, and a restricted node asks when to stop.
 func (m *Manager) enforceSize(ctx context.Context, v *berthv1.Volume, usedMiB uint64) {
-	if !needsSizeCheck(v) || m.cfg.Store.FeatureLevel() < oversizeLevel || usedMiB <= volumerules.Size(v) && v.GetState().GetOversizeMib() == 0 {
+	if !needsSizeCheck(v) || m.cfg.Store.FeatureLevel() < volumerules.OversizeLevel || usedMiB <= volumerules.Size(v) && v.GetState().GetOversizeMib() == 0 {
 		return
 	}
 	err := m.set(ctx, v, func(next *berthv1.Volume) {
@@ -47,7 +44,7 @@ func (m *Manager) notifyWriters(ctx context.Context, v *berthv1.Volume) error {
 	v = volumerules.Stored(view, v)
 	var nodes []string
 	for _, w := range v.GetState().GetWriters() {
-		if !slices.Contains(nodes, w.GetNodeId()) && !volumerules.Silent(view.Node(w.GetNodeId())) {
+		if n := view.Node(w.GetNodeId()); !slices.Contains(nodes, w.GetNodeId()) && !volumerules.Silent(n) && volumerules.EnforcesSize(n) {
 			nodes = append(nodes, w.GetNodeId())
 		}
 	}
@@ -75,7 +72,16 @@ func (m *Manager) DeleteFiles(ctx context.Context, v *berthv1.Volume, paths []st
 	if err := checkIdle(v); err != nil {
 		return nil, err
 	}
-	result, err := m.order(ctx, m.cfg.Store.View(), v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_delete_files, Paths: paths})
+	view := m.cfg.Store.View()
+	if _, err := nodeFor(view, v); err != nil {
+		return nil, problem.From(err)
+	}
+	node, err := nodeForShared(view, v, volumerules.EnforcesSize)
+	if err != nil {
+		return nil, problem.New(problem.Unsupported, "name", "no node of storage pool %s has an agent that can delete files", v.GetState().GetPool()).
+			WithRemedy("upgrade an agent, or grow the volume with %s", problem.Command("berth volume resize"))
+	}
+	result, err := m.order(ctx, view, v, node, &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_delete_files, Paths: paths})
 	if err != nil {
 		return nil, problem.From(err)
 	}
