@@ -20,6 +20,9 @@ import (
 // latestBackup is the value of -backup that selects a VM's newest backup.
 const latestBackup = "latest"
 
+// createOnlyLevel is the feature level that introduced CaptureImagesRequest.create_only.
+const createOnlyLevel = 5
+
 // restoreFlags are the flags of a command that calls RestoreVM.
 type restoreFlags struct {
 	vmWaitFlags
@@ -154,11 +157,18 @@ func vmTemplateCreate(a *cli.App) *cobra.Command {
 	cmd := byName.verb(a, "create", "NAME", "Create a template from a VM", "Copies all disks at one instant. Remove secrets from the guest first: every VM of the template gets them.", &from.Task,
 		func(ctx context.Context, c *client.Client, args []string) error {
 			from.AllocId = args[0]
-			f := progress.New(a)
-			err := f.Follow(c.Backups.CaptureImages(ctx, &berthv1.CaptureImagesRequest{
-				Name: args[1], Namespace: c.Namespace(), Private: true, Template: true, CreateOnly: !replace,
+			q := &berthv1.CaptureImagesRequest{
+				Name: args[1], Namespace: c.Namespace(), Private: true, Template: true,
 				Description: "template of " + cli.Named(a, args[0]), From: &berthv1.CaptureImagesRequest_Alloc{Alloc: from},
-			}))
+			}
+			var err error
+			if !replace {
+				err = refuseExisting(ctx, c, q)
+			}
+			f := progress.New(a)
+			if err == nil {
+				err = f.Follow(c.Backups.CaptureImages(ctx, q))
+			}
 			if problem.Is(err, problem.Exists) {
 				return problem.From(err).WithRemedy("choose another name, or supersede that image with -replace")
 			} else if err != nil {
@@ -171,6 +181,25 @@ func vmTemplateCreate(a *cli.App) *cobra.Command {
 	registerCopyFlags(cmd, from)
 	cmd.Flags().BoolVar(&replace, "replace", false, "if an image has the name, make the template its newest version")
 	return a.WithOutput(cmd)
+}
+
+// refuseExisting makes q refuse the name of an existing image. Until all servers support that, it checks the name itself.
+func refuseExisting(ctx context.Context, c *client.Client, q *berthv1.CaptureImagesRequest) error {
+	version, err := c.Status.GetVersion(ctx, &berthv1.GetVersionRequest{})
+	if err != nil {
+		return err
+	}
+	if q.CreateOnly = version.GetClusterFeatureLevel() >= createOnlyLevel; q.GetCreateOnly() {
+		return nil
+	}
+	images, err := cli.Collect(func(token string) ([]*berthv1.Image, string, error) {
+		r, err := c.Images.ListImages(ctx, &berthv1.ListImagesRequest{Prefix: q.GetName(), PageToken: token})
+		return r.GetImages(), r.GetNextPageToken(), err
+	})
+	if slices.ContainsFunc(images, func(i *berthv1.Image) bool { return i.GetName() == q.GetName() }) {
+		return problem.New(problem.Exists, "name", "image %q already exists", q.GetName())
+	}
+	return err
 }
 
 func vmTemplateList(a *cli.App) *cobra.Command {
