@@ -2,6 +2,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { createOnly, namespaceExists } from "../../api/upgrade";
 import { Action, Field, listOf, type Form } from "../../components/Action";
 import { Page } from "../../components/layout";
 import { listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
@@ -53,7 +54,8 @@ function quotaOf(form: Form, stored?: Api<"Quota">) {
 /** save keeps the fields that the form does not show. The API has no check-and-set for namespaces. */
 async function save(form: Form, stored?: Namespace) {
   const name = stored?.name ?? form("name");
-  const params = { path: { name }, query: { create_only: !stored } };
+  const create_only = stored ? undefined : await createOnly(`Namespace ${name}`, () => namespaceExists(name));
+  const params = { path: { name }, query: { create_only } };
   const body = {
     ...stored,
     description: form("description"),

@@ -1,6 +1,7 @@
 import { useState } from "react";
-import { api, useQuery } from "../../api/client";
+import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { createOnly } from "../../api/upgrade";
 import { clusterCapabilities, namespaceCapabilities } from "../../auth/session";
 import { Action, Field, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
@@ -11,12 +12,14 @@ type Policy = Api<"Policy">;
 
 const need = ["admin"] as const;
 
-function save(form: Form, create_only: boolean) {
+async function save(form: Form, isNew: boolean) {
   const namespaces = Array.from({ length: Number(form("rules")) }, (_, i) => ({
     name: form(`namespace${i}`).trim(),
     capabilities: form.all(`capabilities${i}`),
   })).filter((rule) => rule.name || rule.capabilities.length > 0);
   const policy = { name: form("name"), description: form("description"), cluster: form.all("cluster"), namespaces };
+  const exists = async () => (await result(api.GET("/v1/policies"))).policies.some((p) => p.name === policy.name);
+  const create_only = isNew ? await createOnly(`Policy ${policy.name}`, exists) : undefined;
   return api.POST("/v1/policies", { params: { query: { create_only } }, body: policy });
 }
 

@@ -49,7 +49,7 @@ export function JobActions({ job, status: { groups, failed } }: { job: Job; stat
 }
 
 export function Scale({ job, group }: { job: Job; group: Api<"GroupSummary"> }) {
-  const scale = (count: number, dry_run: boolean) =>
+  const scale = (count: number, dry_run?: boolean) =>
     api.POST("/v1/jobs/{job}/scale", {
       params: { path: { job: job.name } },
       body: { namespace: job.namespace, group: group.group, count, reason: "web console", dry_run },
@@ -61,7 +61,11 @@ export function Scale({ job, group }: { job: Job; group: Api<"GroupSummary"> }) 
       need={["lifecycle", job.namespace]}
       run={(form, accepted) => {
         const count = Number(form("count"));
-        return confirmPlan(scale(count, true), accepted, () => scale(count, false));
+        return confirmPlan(
+          () => scale(count, true),
+          accepted,
+          () => scale(count),
+        );
       }}
     >
       <Field label="Instances" name="count" type="number" min={0} required defaultValue={group.wanted} />
@@ -85,8 +89,10 @@ export function Revert({ job, version }: { job: Job; version: string }) {
       title={`Revert ${job.name} to ${target}?`}
       need={["submit", job.namespace]}
       run={(_, accepted) =>
-        confirmPlan(revert({ dry_run: true }), accepted, (plan) =>
-          revert({ replace_disks: plan.replaced_disks.length > 0 }),
+        confirmPlan(
+          () => revert({ dry_run: true }),
+          accepted,
+          (plan) => revert({ replace_disks: plan && plan.replaced_disks.length > 0 }),
         )
       }
     >

@@ -1,6 +1,7 @@
 // What a change of a job stops or recycles, according to the server's plan.
 import { result } from "../../api/client";
 import type { Api } from "../../api/types";
+import { upgraded } from "../../api/upgrade";
 import { Caution } from "../../components/Action";
 import { allocName, plural } from "../../format";
 
@@ -26,13 +27,16 @@ export function effectsOf(plan: Plan): string[] {
   ];
 }
 
+const noPlan =
+  "The plan is not available until all servers are upgraded. This may stop or replace instances, and move their disks to the recycle bin.";
+
 /** confirmPlan makes a change once the user has accepted every effect of its dry run. */
 export async function confirmPlan(
-  dryRun: Promise<{ data?: { plan?: Plan } }>,
+  dryRun: () => Promise<{ data?: { plan?: Plan } }>,
   accepted: string[],
-  change: (plan: Plan) => Promise<unknown>,
+  change: (plan?: Plan) => Promise<unknown>,
 ) {
-  const plan = (await result(dryRun)).plan!;
-  const effects = effectsOf(plan);
+  const plan = (await upgraded()) ? (await result(dryRun())).plan! : undefined;
+  const effects = plan ? effectsOf(plan) : [noPlan];
   return effects.every((effect) => accepted.includes(effect)) ? change(plan) : new Caution(effects);
 }

@@ -1,6 +1,7 @@
 import { useState, type ReactNode } from "react";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { createOnly } from "../../api/upgrade";
 import { confirmable } from "../../auth/confirm";
 import { Action, Choice, Field, type Form } from "../../components/Action";
 import { Badge, Card } from "../../components/layout";
@@ -48,10 +49,16 @@ export function Members({ namespace }: { namespace: string }) {
     const body = { ...(kind === "group" ? { group: name } : { user: name }), role, ...options };
     setNotice(<Added added={await result(api.POST("/v1/namespaces/{namespace}/members", { params, body }))} />);
   };
-  const add = (form: Form, accepted: string[]) =>
-    confirmable(accepted, (confirm) =>
-      set(form("kind"), form("name"), form("role"), { invite: form("kind") === "new", confirm, create_only: true }),
+  const add = async (form: Form, accepted: string[]) => {
+    const [kind, name] = [form("kind"), form("name")];
+    const create_only = await createOnly(`Member ${name}`, async () => {
+      const { members } = await result(api.GET("/v1/namespaces/{namespace}/members", { params }));
+      return members.some((m) => m.name === name && m.kind === (kind === "group" ? "group" : "user"));
+    });
+    return confirmable(accepted, (confirm) =>
+      set(kind, name, form("role"), { invite: kind === "new", confirm, create_only }),
     );
+  };
   const issue = async (form: Form, replaced?: Member) => {
     const name = replaced?.name ?? form("name");
     const body = { name, role: form("role"), ttl: `${Number(form("days")) * 86400}s`, replace: Boolean(replaced) };

@@ -2,6 +2,7 @@ import { useState } from "react";
 import { Link } from "wouter";
 import { api, result, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { createOnly, namespaceExists } from "../../api/upgrade";
 import { confirmable } from "../../auth/confirm";
 import { Action, Choice, Field, optionsOf, type Form } from "../../components/Action";
 import { Badge, Page } from "../../components/layout";
@@ -17,14 +18,14 @@ export function Projects() {
   const query = useList(["name", "description"]);
   const namespaces = useQuery("get", "/v1/namespaces", { params: { query } }, listOptions);
   const [created, setCreated] = useState<Created>();
-  const create = (form: Form, accepted: string[]) => {
+  const create = async (form: Form, accepted: string[]) => {
     const amount = (name: string, scale: number) => String(Math.round(Number(form(name)) * scale));
     const body = {
       name: form("name"),
       description: form("description"),
       owner: form("owner"),
       template: form("template"),
-      create_only: true,
+      create_only: await createOnly(`Namespace ${form("name")}`, () => namespaceExists(form("name"))),
       quota: {
         cpu_milli: amount("cpu", 1000),
         memory_mib: amount("memory", 1024),

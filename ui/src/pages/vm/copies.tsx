@@ -1,7 +1,8 @@
 // Actions that create a VM or a template from a VM, a backup or the recycle bin.
 import { useLocation } from "wouter";
-import { useQuery } from "../../api/client";
+import { api, result, useQuery } from "../../api/client";
 import type { Api, Streams } from "../../api/types";
+import { createOnly } from "../../api/upgrade";
 import { useCan } from "../../auth/session";
 import { Action, Field, type ActionProps, type Form } from "../../components/Action";
 import { Card } from "../../components/layout";
@@ -111,12 +112,18 @@ export const RestoreAsVm = ({ backup, name, ...props }: RestoreProps) => (
 export function Template({ vm, snapshot }: SourceProps) {
   const { namespace } = vm;
   const copy = async (form: Form, stream: Stream) => {
+    const create_only = await createOnly(`Image ${form("name")}`, async () => {
+      const { images } = await result(
+        api.GET("/v1/images", { params: { query: { namespace, prefix: form("name") } } }),
+      );
+      return images.some((i) => i.name === form("name"));
+    });
     await stream("/v1/images/{name}/capture", {
       name: form("name"),
       description: form("description"),
       alloc: { ...allocOf(vm), snapshot, consistent: Boolean(form("consistent")) },
       template: true,
-      create_only: true,
+      create_only,
       namespace,
       private: true,
     });
