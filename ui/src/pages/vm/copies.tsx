@@ -36,10 +36,13 @@ function Copy({ namespace, capability, copy, children, ...action }: CopyProps) {
     if (location.pathname === page) navigate(url, { state: { warnings } });
   };
   return (
-    <Action {...action} need={[useCan()(capability, namespace) ? "storage" : capability, namespace]} run={run}>
-      {children}
-      {meter}
-    </Action>
+    <>
+      <Action {...action} need={[useCan()(capability, namespace) ? "storage" : capability, namespace]} run={run}>
+        {children}
+        {meter}
+      </Action>
+      {action.continues && meter}
+    </>
   );
 }
 
@@ -94,7 +97,7 @@ export const RestoreAsVm = ({ backup, name, ...props }: RestoreProps) => (
   <Create
     {...props}
     title={`Create a VM from backup ${backup.id}`}
-    continues="The new VM's page opens, shows the progress, and can cancel the restore."
+    continues="The new VM is in the list of VMs. Its page shows the progress, and can cancel the restore."
     path="/v1/vms/{name}/restore"
     request={(form) => ({ name: form("name"), backup, pool: form("pool") })}
   >
