@@ -1,6 +1,6 @@
 # `make help` lists the targets.
 #
-# Only make and Go are required. Targets install what else they need: pinned tools into
+# Only make, Go, Node.js and Python are required. Targets install what else they need: pinned tools into
 # .build/tools, cached per user, and Debian packages with apt-get where permitted. Only
 # `generate`, `format` and `durations` modify tracked files.
 
@@ -36,17 +36,17 @@ help: ## List the targets
 
 ##### Tools, pinned
 
-tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
-tool_buf := github.com/bufbuild/buf/cmd/buf@v1.75.0
-tool_cosign := github.com/sigstore/cosign/v3/cmd/cosign@v3.1.1
-tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.14.0
+tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
+tool_buf := github.com/bufbuild/buf/cmd/buf@v1.76.0
+tool_cosign := github.com/sigstore/cosign/v3/cmd/cosign@v3.1.7
+tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.16.0
 tool_conformance := github.com/opencontainers/distribution-spec/conformance@v0.0.0-20260831232431-97274622c111
 tool_mock-driver := github.com/kubernetes-csi/csi-test/v4/cmd/mock-driver@v4.0.2
-tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
+tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
 tool_protoc-gen-go := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
-tool_protoc-gen-go-grpc := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.0
-tool_protoc-gen-grpc-gateway := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.32.0
-tool_protoc-gen-openapiv3 := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv3@v2.32.0
+tool_protoc-gen-go-grpc := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
+tool_protoc-gen-grpc-gateway := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.35.0
+tool_protoc-gen-openapiv3 := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv3@v2.35.0
 
 # A tool is rebuilt when its pin or the Go version changes. Both are in its stamp's name.
 tool = $(foreach t,$(1),$(TOOLS)/.$(t)@$(lastword $(subst @, ,$(tool_$(t))))-$(GOVERSION))
@@ -57,7 +57,7 @@ $(TOOLS)/.%:
 
 NODE_MODULES := ui/node_modules/.package-lock.json
 $(NODE_MODULES): ui/package-lock.json
-	@hack/need npm nodejs npm
+	@hack/need-version Node.js 26 "$$(node --version 2>/dev/null | tr -d v)"
 	cd ui && npm ci --ignore-scripts --no-audit --no-fund
 
 CONSOLE := server/internal/core/console/static/app/index.html
@@ -95,7 +95,7 @@ berth-kubernetes: ## Build .build/berth-kubernetes, the cloud controllers and CS
 VENV := $(BUILD)/python
 PIP = $(VENV)/bin/pip --quiet --disable-pip-version-check
 $(VENV)/.tools: python/requirements.txt
-	@python3 -c 'import ensurepip' 2>/dev/null || hack/need ensurepip python3 python3-venv
+	@hack/need-version Python 3.15 "$$(python3 --version 2>/dev/null | cut -d' ' -f2)"
 	python3 -m venv --clear $(VENV)
 	$(PIP) install --no-compile -r $<
 	@touch $@
@@ -349,7 +349,7 @@ bench: build needs ceph $(RELEASED)/.build/berth ## Run the benchmarks and print
 
 ##### Lint and generate
 
-SCRIPTS = hack/stages hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
+SCRIPTS = hack/need-version hack/stages hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
 	hack/bench-first-packet hack/bench-idle hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-vm hack/bench-tenant-start hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/packs/pack/catalogue/*/files/*.sh internal/packs/pack/library/*/*.sh) \
 	e2e/testdata/container/journey.sh \

@@ -201,7 +201,7 @@ slurm:
 .PHONY: slurm-clients
 slurm-clients: $(VENV)/.tools
 	@hack/need /usr/bin/python3 python3
-	@[ -d $(TOOLS)/slurm-clients/submitit ] || $(PIP) --python /usr/bin/python3 install --target $(TOOLS)/slurm-clients submitit==1.5.4 dask-jobqueue==0.9.0 dask==2026.11.0
+	@[ -d $(TOOLS)/slurm-clients/submitit ] || $(PIP) --python /usr/bin/python3 install --target $(TOOLS)/slurm-clients submitit==1.5.4 dask-jobqueue==0.9.0 dask==2027.1.0
 
 .PHONY: schemathesis
 schemathesis: $(VENV)/.tools

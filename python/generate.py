@@ -21,7 +21,7 @@ JSON, NDJSON = "application/json", "application/x-ndjson"
 ZERO_VALUES: Schema = {"string": "", "integer": 0, "number": 0.0, "boolean": False, "array": [], "object": {}}
 PYTHON_TYPES = {"string": "str", "integer": "int", "number": "float", "boolean": "bool"}
 MODEL_OPTIONS = [
-    *("--input-file-type", "openapi", "--output-model-type", "msgspec.Struct", "--target-python-version", "3.11"),
+    *("--input-file-type", "openapi", "--output-model-type", "msgspec.Struct", "--target-python-version", "3.15"),
     *("--base-class", "berth._model.Model", "--keyword-only", "--output-datetime-class", "datetime"),
     *("--open-enums", "extensible", "--open-enum-base-class-map", '{"StrEnum": "berth._model.OpenEnum"}'),
     *("--strict-nullable", "--use-default", "--set-default-enum-member"),

@@ -6,7 +6,7 @@ export default defineConfig({
     outDir: "../server/internal/core/console/static/app",
     emptyOutDir: true,
     target: "es2022",
-    rollupOptions: {
+    rolldownOptions: {
       // React libraries mark modules with "use client", which means nothing without server rendering.
       onwarn: (warning, warn) => warning.code !== "MODULE_LEVEL_DIRECTIVE" && warn(warning),
     },

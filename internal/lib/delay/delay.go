@@ -11,7 +11,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
+	"github.com/cenkalti/backoff/v6"
 )
 
 // Backoff yields successive delays from NextBackOff, and starts over after Reset. It is not safe

@@ -1,6 +1,6 @@
 // Container images that the browser pushes to the cluster's registry at /v2/.
-import { sha256 } from "@noble/hashes/sha2";
-import { bytesToHex } from "@noble/hashes/utils";
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex } from "@noble/hashes/utils.js";
 import { send } from "../api/client";
 import { put, type Transfer } from "../api/upload";
 import { sum } from "../format";

@@ -3,12 +3,12 @@ package bmc
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/bougou/go-ipmi/pkg/client"
 	"github.com/bougou/go-ipmi/pkg/command/chassis"
+	"github.com/bougou/go-ipmi/pkg/oem/iana"
 	"github.com/bougou/go-ipmi/pkg/types"
 	"golang.org/x/time/rate"
 
@@ -78,9 +78,21 @@ func (p *ipmi) info(ctx context.Context) (Info, error) {
 		return Info{}, completionError(err)
 	}
 	return Info{
-		Vendor: strings.TrimPrefix(types.OEM(device.ManufacturerID).String(), "Unknown"), Model: fmt.Sprintf("%#04x", device.ProductID),
+		Vendor: manufacturer(device.ManufacturerID), Model: fmt.Sprintf("%#04x", device.ProductID),
 		Firmware: device.FirmwareVersionStr(), CipherSuite: int(p.suites[p.suite.Load()]),
 	}, nil
+}
+
+// manufacturer returns the name for an IANA enterprise number, or "".
+func manufacturer(id uint32) string {
+	switch id {
+	case 0: // unspecified
+		return ""
+	case 10876, 47488: // the name in Redfish, which vendors has
+		return "Supermicro"
+	}
+	name, _ := iana.Lookup(id)
+	return name
 }
 
 func (p *ipmi) power(ctx context.Context) (Power, error) {

@@ -15,8 +15,6 @@ import (
 )
 
 const (
-	// consolePoll is how often an idle console is polled. Output is drained without delay.
-	consolePoll = 100 * time.Millisecond
 	// keepAliveInterval is well below the shortest known session timeout, 30 s.
 	keepAliveInterval = 11 * time.Second
 )
@@ -24,7 +22,7 @@ const (
 func (p *ipmi) serial(context.Context) (*ipmi, error) { return p, nil }
 
 func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
-	// The BMC paces the console itself: each packet is a reply to the previous one.
+	// The BMC paces the console itself: it sends a packet only once the previous one is acknowledged.
 	session, err := p.login(ctx, rate.NewLimiter(rate.Inf, 0))
 	if err != nil {
 		return err
@@ -45,7 +43,7 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 	streamCtx, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { keepAlive(streamCtx, session) })
-	err = session.SOLStream(streamCtx, in, out, &client.SOLStreamOptions{PollInterval: consolePoll})
+	err = session.SOLStream(streamCtx, in, out)
 	stop()
 	wg.Wait()
 	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)

@@ -25,7 +25,7 @@ var (
 
 // Token returns an API token, or nil.
 func (t *tables) Token(id string) *berthv1.Token {
-	return get(tokensByID.in(t), &berthv1.Token{Id: id})
+	return tokensByID.in(t).Get(&berthv1.Token{Id: id})
 }
 
 // Tokens iterates over API tokens in ID order, from start.
@@ -48,7 +48,7 @@ func (tx *Tx) DeleteToken(id string) {
 
 // Policy returns a custom policy, or nil.
 func (t *tables) Policy(name string) *berthv1.Policy {
-	return get(policiesByName.in(t), &berthv1.Policy{Name: name})
+	return policiesByName.in(t).Get(&berthv1.Policy{Name: name})
 }
 
 // Policies iterates over the custom policies in name order.

@@ -25,13 +25,13 @@ var allocSchema = &schema{
 
 func revisedAllocs(t *tables, key string) (uint64, bool) {
 	if nodeID, ok := strings.CutPrefix(key, nodePrefix); ok {
-		if n, ok := t.allocs.nodeIDs.Get(&allocNode{id: nodeID}); ok {
+		if n, ok := t.allocs.nodeIDs.Lookup(&allocNode{id: nodeID}); ok {
 			return n.revised.Load(), true
 		}
 		return 0, false
 	}
 	if namespace, name, isJob := strings.Cut(key, "/"); isJob {
-		if j, ok := t.allocs.jobNames.Get(&allocJob{namespace: namespace, name: name}); ok {
+		if j, ok := t.allocs.jobNames.Lookup(&allocJob{namespace: namespace, name: name}); ok {
 			return j.revised.Load(), true
 		}
 		return 0, false

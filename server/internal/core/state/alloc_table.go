@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -27,8 +27,8 @@ type allocTable struct {
 	jobSlots  slotLists // by job number
 	nodeSlots slotLists // by node number
 	used      uint32    // slots 0 to used-1 have been in use
-	jobNames  *btree.BTreeG[*allocJob]
-	nodeIDs   *btree.BTreeG[*allocNode]
+	jobNames  *btree.Table[*allocJob]
+	nodeIDs   *btree.Table[*allocNode]
 
 	w *allocWriter // nil in a view
 }
@@ -80,7 +80,7 @@ func newAllocTable() allocTable {
 func (t *allocTable) copy() allocTable {
 	return allocTable{
 		fixed: t.fixed.copy(), hot: t.hot.copy(), cold: t.cold.copy(), cohorts: t.cohorts.copy(), nodes: t.nodes.copy(),
-		byID: t.byID.copy(), jobSlots: t.jobSlots.copy(), nodeSlots: t.nodeSlots.copy(), used: t.used, jobNames: t.jobNames.Copy(), nodeIDs: t.nodeIDs.Copy(),
+		byID: t.byID.copy(), jobSlots: t.jobSlots.copy(), nodeSlots: t.nodeSlots.copy(), used: t.used, jobNames: t.jobNames.Clone(), nodeIDs: t.nodeIDs.Clone(),
 	}
 }
 
@@ -146,14 +146,14 @@ func (t *allocTable) listSlots(lists *slotLists, number uint32) iter.Seq[uint32]
 func noSlots(func(uint32) bool) {}
 
 func (t *allocTable) slotsByJob(namespace, name string) iter.Seq[uint32] {
-	if j, ok := t.jobNames.Get(&allocJob{namespace: namespace, name: name}); ok {
+	if j, ok := t.jobNames.Lookup(&allocJob{namespace: namespace, name: name}); ok {
 		return t.listSlots(&t.jobSlots, j.number)
 	}
 	return noSlots
 }
 
 func (t *allocTable) slotsByNode(id string) iter.Seq[uint32] {
-	if n, ok := t.nodeIDs.Get(&allocNode{id: id}); ok {
+	if n, ok := t.nodeIDs.Lookup(&allocNode{id: id}); ok {
 		return t.listSlots(&t.nodeSlots, n.number)
 	}
 	return noSlots

@@ -87,7 +87,7 @@ func (t *tables) AllocRowsByNode(nodeID string) iter.Seq[*AllocRow] {
 // deleted jobs.
 func (t *tables) JobsOfAllocs() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
-		t.allocs.jobNames.Scan(func(j *allocJob) bool { return yield(j.namespace, j.name) })
+		t.allocs.jobNames.All()(func(j *allocJob) bool { return yield(j.namespace, j.name) })
 	}
 }
 

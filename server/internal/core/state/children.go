@@ -33,7 +33,7 @@ func compareDispatched(a, b *berthv1.Job) int {
 func (t *tables) Children(namespace, parent string) iter.Seq[*berthv1.Job] {
 	return func(yield func(*berthv1.Job) bool) {
 		last := &berthv1.Job{Namespace: namespace, Parent: parent, CreateRevision: ^uint64(0)}
-		jobsByParent.in(t).Descend(last, func(j *berthv1.Job) bool {
+		jobsByParent.in(t).Descend(last)(func(j *berthv1.Job) bool {
 			return j.GetParent() == parent && j.GetNamespace() == namespace && yield(j)
 		})
 	}
@@ -41,7 +41,7 @@ func (t *tables) Children(namespace, parent string) iter.Seq[*berthv1.Job] {
 
 // Dispatched returns the child that was dispatched with a token, or nil.
 func (t *tables) Dispatched(namespace, parent, token string) *berthv1.Job {
-	return get(jobsByToken.in(t), &berthv1.Job{Namespace: namespace, Parent: parent, DispatchToken: token})
+	return jobsByToken.in(t).Get(&berthv1.Job{Namespace: namespace, Parent: parent, DispatchToken: token})
 }
 
 // ScheduledJobs iterates over all scheduled jobs by namespace and name. Watch TableSchedules for

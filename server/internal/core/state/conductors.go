@@ -10,7 +10,7 @@ var (
 )
 
 // Conductors returns the approved conductors, or nil.
-func (t *tables) Conductors() *berthv1.Conductors { return get(conductors.in(t), nil) }
+func (t *tables) Conductors() *berthv1.Conductors { return conductors.in(t).Get(nil) }
 
 // Conductor returns the approval of a node as a conductor, or nil.
 func (t *tables) Conductor(nodeID string) *berthv1.ConductorApproval {

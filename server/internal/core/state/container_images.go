@@ -56,7 +56,7 @@ func (t *tables) ContainerImages(namespace, repository string) iter.Seq[*berthv1
 // ContainerImage returns a manifest by its digest or else by its tag, or nil.
 func (t *tables) ContainerImage(ref berthv1.StoreImage) *berthv1.ContainerImage {
 	if ref.Digest != "" || ref.Namespace == "" || ref.Repository == "" {
-		return get(containerImagesByName.in(t), &berthv1.ContainerImage{Namespace: ref.Namespace, Repository: ref.Repository, Digest: ref.Digest})
+		return containerImagesByName.in(t).Get(&berthv1.ContainerImage{Namespace: ref.Namespace, Repository: ref.Repository, Digest: ref.Digest})
 	}
 	for i := range t.ContainerImages(ref.Namespace, ref.Repository) {
 		if slices.Contains(i.GetTags(), ref.Tag) {
@@ -74,7 +74,7 @@ func (t *tables) ImageBlobs(namespace, repository string) iter.Seq[*berthv1.Imag
 
 // ImageBlob returns a blob of a repository, or nil.
 func (t *tables) ImageBlob(namespace, repository, digest string) *berthv1.ImageBlob {
-	return get(imageBlobsByName.in(t), &berthv1.ImageBlob{Namespace: namespace, Repository: repository, Digest: digest})
+	return imageBlobsByName.in(t).Get(&berthv1.ImageBlob{Namespace: namespace, Repository: repository, Digest: digest})
 }
 
 // HasContainerContent reports whether any repository has a manifest or a blob with the digest.

@@ -17,7 +17,7 @@ var (
 // DeletedNamespace returns the record of the deleted namespaces with a name, or nil. A new namespace
 // may have that name.
 func (t *tables) DeletedNamespace(name string) *berthv1.DeletedNamespace {
-	return get(deletedNamespaces.in(t), &berthv1.DeletedNamespace{Name: name})
+	return deletedNamespaces.in(t).Get(&berthv1.DeletedNamespace{Name: name})
 }
 
 // DeletedNamespaces returns the records of all deleted namespaces, ordered by name.

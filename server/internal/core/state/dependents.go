@@ -17,7 +17,7 @@ var jobsByDependency = newIndex(func(a, b dependency) int {
 // Dependents iterates over the names of the jobs that depend on a job.
 func (t *tables) Dependents(namespace, name string) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		jobsByDependency.in(t).Ascend(dependency{namespace: namespace, on: name}, func(d dependency) bool {
+		jobsByDependency.in(t).Ascend(dependency{namespace: namespace, on: name})(func(d dependency) bool {
 			return d.namespace == namespace && d.on == name && yield(d.job)
 		})
 	}

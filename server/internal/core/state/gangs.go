@@ -18,7 +18,7 @@ var (
 
 // StagedGang returns the staged part of a gang, or nil.
 func (t *tables) StagedGang(gang string) *berthv1.StagedGang {
-	return get(gangsByName.in(t), &berthv1.StagedGang{Gang: gang})
+	return gangsByName.in(t).Get(&berthv1.StagedGang{Gang: gang})
 }
 
 // StagedGangs iterates over all staged gangs by name.

@@ -3,7 +3,7 @@ package state
 import (
 	"iter"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 )
 
 // indexOps creates and copies the tree behind one index.
@@ -29,12 +29,12 @@ type index[T any] int
 
 // newIndex declares an index. Call it only to initialize a package-level variable.
 func newIndex[T any](compare func(a, b T) int) index[T] {
-	return index[T](declareIndex(func() *btree.BTreeG[T] { return newTree(compare) }, (*btree.BTreeG[T]).Copy))
+	return index[T](declareIndex(func() *btree.Table[T] { return newTree(compare) }, (*btree.Table[T]).Clone))
 }
 
-func (x index[T]) in(t *tables) *btree.BTreeG[T] { return t.indexes[x].(*btree.BTreeG[T]) }
+func (x index[T]) in(t *tables) *btree.Table[T] { return t.indexes[x].(*btree.Table[T]) }
 
-func (x index[T]) all(t *tables) iter.Seq[T] { return x.in(t).Scan }
+func (x index[T]) all(t *tables) iter.Seq[T] { return x.in(t).All() }
 
 // put stores an item without recording a change.
 func (x index[T]) put(tx *Tx, item T) { x.in(tx.tables).Set(item) }

@@ -40,7 +40,7 @@ func (t *tables) Job(namespace, name string) *berthv1.Job {
 	probe := jobProbes.Get().(*berthv1.Job)
 	defer jobProbes.Put(probe)
 	probe.Namespace, probe.Name = namespace, name
-	return get(jobsByName.in(t), probe)
+	return jobsByName.in(t).Get(probe)
 }
 
 // JobVersion returns a retained version of a job, or nil.
@@ -48,7 +48,7 @@ func (t *tables) JobVersion(namespace, name string, version uint64) *berthv1.Job
 	if job := t.Job(namespace, name); job != nil && job.GetVersion() == version {
 		return job
 	}
-	return get(olderJobVersions.in(t), &berthv1.Job{Namespace: namespace, Name: name, Version: version})
+	return olderJobVersions.in(t).Get(&berthv1.Job{Namespace: namespace, Name: name, Version: version})
 }
 
 // JobVersions returns the retained versions of a job, newest first.

@@ -13,7 +13,7 @@ var (
 )
 
 // Keyring returns the keyring, or nil.
-func (t *tables) Keyring() *berthv1.Keyring { return get(keyrings.in(t), nil) }
+func (t *tables) Keyring() *berthv1.Keyring { return keyrings.in(t).Get(nil) }
 
 // PutKeyring replaces the keyring.
 func (tx *Tx) PutKeyring(k *berthv1.Keyring) {

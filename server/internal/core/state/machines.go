@@ -26,12 +26,12 @@ var (
 
 // Machine returns a bare-metal machine, or nil.
 func (t *tables) Machine(id string) *berthv1.Machine {
-	return get(machinesByID.in(t), &berthv1.Machine{Id: id})
+	return machinesByID.in(t).Get(&berthv1.Machine{Id: id})
 }
 
 // MachineNamed returns the machine with a name, or nil.
 func (t *tables) MachineNamed(name string) *berthv1.Machine {
-	return get(machinesByName.in(t), &berthv1.Machine{Name: name})
+	return machinesByName.in(t).Get(&berthv1.Machine{Name: name})
 }
 
 // Machines iterates over the machines by name, starting at the first that is not below start.
@@ -63,7 +63,7 @@ func (tx *Tx) DeleteMachine(id string) {
 }
 
 // FencingPolicy returns the fencing policy, or nil.
-func (t *tables) FencingPolicy() *berthv1.FencingPolicy { return get(fencingPolicies.in(t), nil) }
+func (t *tables) FencingPolicy() *berthv1.FencingPolicy { return fencingPolicies.in(t).Get(nil) }
 
 // PutFencingPolicy replaces the fencing policy.
 func (tx *Tx) PutFencingPolicy(p *berthv1.FencingPolicy) {

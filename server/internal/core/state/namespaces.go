@@ -25,7 +25,7 @@ var (
 
 // Namespace returns a namespace, or nil.
 func (t *tables) Namespace(name string) *berthv1.Namespace {
-	return get(namespacesByName.in(t), &berthv1.Namespace{Name: name})
+	return namespacesByName.in(t).Get(&berthv1.Namespace{Name: name})
 }
 
 // NamespaceID returns the permanent ID of a namespace. It is empty for "default", for a namespace

@@ -90,7 +90,7 @@ func (tx *Tx) indexNode(before, after *berthv1.Node) {
 // nodesWith iterates by rank and ID.
 func (t *tables) nodesWith(p nodeProperty, value string) iter.Seq[*berthv1.Node] {
 	return func(yield func(*berthv1.Node) bool) {
-		nodesByProperty.in(t).Ascend(nodeKey{property: p, value: value}, func(k nodeKey) bool {
+		nodesByProperty.in(t).Ascend(nodeKey{property: p, value: value})(func(k nodeKey) bool {
 			return k.property == p && k.value == value && yield(t.Node(k.id))
 		})
 	}

@@ -53,12 +53,12 @@ type declaredAddress struct {
 
 // PortAt returns the port that has an address, or nil.
 func (t *tables) PortAt(namespace, network string, address netip.Addr) *berthv1.NetworkPort {
-	return get(portsByAddress.in(t), addressLink{networkAddress: networkAddress{namespace, network, address}}).port
+	return portsByAddress.in(t).Get(addressLink{networkAddress: networkAddress{namespace, network, address}}).port
 }
 
 // PortWithMAC returns the port that has a MAC address, or nil.
 func (t *tables) PortWithMAC(namespace, network, mac string) *berthv1.NetworkPort {
-	return get(portsByMAC.in(t), &berthv1.NetworkPort{Namespace: namespace, Grant: &berthv1.AttachmentGrant{Network: network, Mac: mac}})
+	return portsByMAC.in(t).Get(&berthv1.NetworkPort{Namespace: namespace, Grant: &berthv1.AttachmentGrant{Network: network, Mac: mac}})
 }
 
 // UnusedAddress returns the first address from start on that no port has. It ignores subnets.
@@ -87,13 +87,13 @@ func (t *tables) AddressDeclared(namespace, network string, address netip.Addr) 
 
 // runBelow returns the network's last run that starts at or below an address.
 func (t *tables) runBelow(at networkAddress) (run addressRun, ok bool) {
-	usedRuns.in(t).Descend(addressRun{networkAddress: at}, func(r addressRun) bool {
-		if ok = r.with(at.address) == at; ok {
-			run = r
+	for r := range usedRuns.in(t).Descend(addressRun{networkAddress: at}) {
+		if r.with(at.address) == at {
+			return r, true
 		}
-		return false
-	})
-	return run, ok
+		break
+	}
+	return run, false
 }
 
 func (tx *Tx) indexAddresses(p *berthv1.NetworkPort) {

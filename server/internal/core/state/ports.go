@@ -39,7 +39,7 @@ func portKey(namespace, network, name string) *berthv1.NetworkPort {
 
 // Port returns a port, or nil.
 func (t *tables) Port(namespace, network, name string) *berthv1.NetworkPort {
-	return get(portsByName.in(t), portKey(namespace, network, name))
+	return portsByName.in(t).Get(portKey(namespace, network, name))
 }
 
 // Ports iterates over the ports of a network. An empty network selects the whole namespace, and an

@@ -19,7 +19,7 @@ var (
 
 // Reservation returns a reservation, or nil.
 func (t *tables) Reservation(name string) *berthv1.Reservation {
-	return get(reservationsByName.in(t), &berthv1.Reservation{Name: name})
+	return reservationsByName.in(t).Get(&berthv1.Reservation{Name: name})
 }
 
 // Reservations iterates over all reservations by name.

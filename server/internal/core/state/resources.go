@@ -54,7 +54,7 @@ func ResourceTopic(ref *berthv1.ResourceRef) Topic {
 
 // Resource returns a resource, or nil.
 func (t *tables) Resource(ref *berthv1.ResourceRef) *berthv1.Resource {
-	return get(resourcesByName.in(t), &berthv1.Resource{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName()})
+	return resourcesByName.in(t).Get(&berthv1.Resource{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName()})
 }
 
 // Resources iterates over the resources of a kind in a namespace by name, or in all namespaces if
@@ -110,7 +110,7 @@ func (s *Store) ResourcesOnNode(id string) ([]*berthv1.Resource, uint64) {
 
 func linked(x index[resourceLink], t *tables, key string) iter.Seq[*berthv1.Resource] {
 	return func(yield func(*berthv1.Resource) bool) {
-		x.in(t).Ascend(resourceLink{key: key}, func(l resourceLink) bool { return l.key == key && yield(l.resource) })
+		x.in(t).Ascend(resourceLink{key: key})(func(l resourceLink) bool { return l.key == key && yield(l.resource) })
 	}
 }
 

@@ -13,7 +13,7 @@ var (
 func (s *Store) ServerRoster() *berthv1.ServerRoster {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return get(rosters.in(&s.live), nil)
+	return rosters.in(&s.live).Get(nil)
 }
 
 // PutServerRoster replaces the roster.

@@ -149,7 +149,7 @@ func (tx *Tx) readinessOf(i *berthv1.ServiceInstance, row *AllocRow) readiness {
 }
 
 func (tx *Tx) putService(i *berthv1.ServiceInstance) {
-	before, replaced := servicesByName.in(tx.tables).Get(i)
+	before, replaced := servicesByName.in(tx.tables).Lookup(i)
 	if replaced {
 		i.CreateRevision = before.GetCreateRevision()
 		servicesByAddress.in(tx.tables).Delete(before)

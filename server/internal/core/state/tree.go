@@ -5,13 +5,13 @@ import (
 	"encoding/binary"
 	"iter"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 )
 
 // tree is an ordered index by group and ID, or by ID alone. Each entry stores the prefix of its
 // key as integers, so searches rarely dereference items, which are scattered in memory.
 type tree[T any] struct {
-	entries *btree.BTreeG[entry[T]]
+	entries *btree.Table[entry[T]]
 	group   func(T) (string, string) // returns the group; nil if ungrouped
 	id      func(T) string
 }
@@ -24,28 +24,28 @@ type entry[T any] struct {
 
 func newIDTree[T any](id func(T) string, group func(T) (string, string)) *tree[T] {
 	t := &tree[T]{group: group, id: id}
-	t.entries = btree.NewBTreeGOptions(t.less, btree.Options{NoLocks: true})
+	t.entries = btree.NewTableOptions(btree.TableOptions[entry[T]]{Compare: t.compare})
 	return t
 }
 
-// less orders by group and ID, comparing the items only if the prefixes are equal.
-func (t *tree[T]) less(a, b entry[T]) bool {
+// compare orders by group and ID, comparing the items only if the prefixes are equal.
+func (t *tree[T]) compare(a, b entry[T]) int {
 	switch {
 	case a.group != b.group:
-		return a.group < b.group
+		return cmp.Compare(a.group, b.group)
 	case a.head != b.head:
-		return a.head < b.head
+		return cmp.Compare(a.head, b.head)
 	case a.next != b.next:
-		return a.next < b.next
+		return cmp.Compare(a.next, b.next)
 	}
 	if t.group != nil {
 		a1, a2 := t.group(a.item)
 		b1, b2 := t.group(b.item)
 		if c := cmp.Or(cmp.Compare(a1, b1), cmp.Compare(a2, b2)); c != 0 {
-			return c < 0
+			return c
 		}
 	}
-	return t.id(a.item) < t.id(b.item)
+	return cmp.Compare(t.id(a.item), t.id(b.item))
 }
 
 // entry returns an item's entry.
@@ -84,8 +84,7 @@ func hashGroup(a, b string) uint64 {
 
 // get returns the stored item with the same key.
 func (t *tree[T]) get(key T) T {
-	e, _ := t.entries.Get(t.entry(key))
-	return e.item
+	return t.entries.Get(t.entry(key)).item
 }
 
 // set stores an item and returns the one that it replaced.
@@ -104,7 +103,7 @@ func (t *tree[T]) len() int { return t.entries.Len() }
 
 // copy returns a copy-on-write copy.
 func (t *tree[T]) copy() *tree[T] {
-	return &tree[T]{entries: t.entries.Copy(), group: t.group, id: t.id}
+	return &tree[T]{entries: t.entries.Clone(), group: t.group, id: t.id}
 }
 
 // from iterates by ID over pivot's group, or over all items if there are no groups, starting at
@@ -112,7 +111,7 @@ func (t *tree[T]) copy() *tree[T] {
 func (t *tree[T]) from(pivot T) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		first := t.entry(pivot)
-		t.entries.Ascend(first, func(e entry[T]) bool {
+		t.entries.Ascend(first)(func(e entry[T]) bool {
 			return e.group == first.group && (!t.sameGroup(e.item, pivot) || yield(e.item))
 		})
 	}

@@ -20,7 +20,7 @@ var (
 )
 
 // Authority returns the cluster's CA, or nil if the cluster is not secured.
-func (t *tables) Authority() *berthv1.Authority { return get(authorities.in(t), nil) }
+func (t *tables) Authority() *berthv1.Authority { return authorities.in(t).Get(nil) }
 
 // Authority is like View().Authority, without the cost of a view.
 func (s *Store) Authority() *berthv1.Authority {
@@ -37,7 +37,7 @@ func (tx *Tx) PutAuthority(a *berthv1.Authority) {
 
 // JoinToken returns a join token, or nil.
 func (t *tables) JoinToken(id string) *berthv1.JoinToken {
-	return get(joinTokens.in(t), &berthv1.JoinToken{Id: id})
+	return joinTokens.in(t).Get(&berthv1.JoinToken{Id: id})
 }
 
 // JoinTokens iterates over all join tokens.
@@ -51,7 +51,7 @@ func (tx *Tx) DeleteJoinToken(id string) { joinTokens.in(tx.tables).Delete(&bert
 
 // NodeCertificate returns the record of a node's certificate, or nil.
 func (t *tables) NodeCertificate(nodeID string) *berthv1.NodeCertificate {
-	return get(nodeCertificates.in(t), &berthv1.NodeCertificate{NodeId: nodeID})
+	return nodeCertificates.in(t).Get(&berthv1.NodeCertificate{NodeId: nodeID})
 }
 
 // NodeCertificate is like View().NodeCertificate, without the cost of a view.

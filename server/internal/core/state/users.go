@@ -24,7 +24,7 @@ var (
 
 // UserRecord returns a user together with the user's encrypted secrets, or nil.
 func (t *tables) UserRecord(id string) *berthv1.UserRecord {
-	return get(usersByID.in(t), &berthv1.UserRecord{User: &berthv1.User{Id: id}})
+	return usersByID.in(t).Get(&berthv1.UserRecord{User: &berthv1.User{Id: id}})
 }
 
 // UserRecords iterates over the users and their encrypted secrets in ID order.
@@ -35,12 +35,12 @@ func (t *tables) User(id string) *berthv1.User { return t.UserRecord(id).GetUser
 
 // UserNamed returns the user with a name, or nil.
 func (t *tables) UserNamed(name string) *berthv1.User {
-	return get(usersByName.in(t), &berthv1.User{Name: name})
+	return usersByName.in(t).Get(&berthv1.User{Name: name})
 }
 
 // ExternalUser returns the user that a directory or an OIDC provider knows by an ID, or nil.
 func (t *tables) ExternalUser(source berthv1.User_Source, externalID string) *berthv1.User {
-	return get(usersByExternal.in(t), &berthv1.User{Source: source, ExternalId: externalID})
+	return usersByExternal.in(t).Get(&berthv1.User{Source: source, ExternalId: externalID})
 }
 
 // Users iterates over the users by name, from start.

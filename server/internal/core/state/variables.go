@@ -23,7 +23,7 @@ func compareVariables(a, b *berthv1.Variable) int {
 
 // Variable returns a variable, or nil.
 func (t *tables) Variable(namespace, name string) *berthv1.Variable {
-	return get(variablesByName.in(t), &berthv1.Variable{Namespace: namespace, Name: name})
+	return variablesByName.in(t).Get(&berthv1.Variable{Namespace: namespace, Name: name})
 }
 
 // Variables iterates over the variables of a namespace by name, from start.

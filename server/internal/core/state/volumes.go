@@ -41,7 +41,7 @@ func compareVolumes(a, b *berthv1.Volume) int {
 
 // Volume returns the named volume on a node, or nil.
 func (t *tables) Volume(namespace, name, nodeID string) *berthv1.Volume {
-	return get(volumesByName.in(t), &berthv1.Volume{Namespace: namespace, Name: name, NodeId: nodeID})
+	return volumesByName.in(t).Get(&berthv1.Volume{Namespace: namespace, Name: name, NodeId: nodeID})
 }
 
 // Volumes iterates over the named volumes of a namespace, or of all namespaces if it is empty.
@@ -91,7 +91,7 @@ func (t *tables) CreatingVolumes() iter.Seq[*berthv1.Volume] { return creatingVo
 // ProvisionedMiB returns the space that is promised to the volumes in a pool, including deleted ones. nodeID is
 // empty for a shared pool.
 func (t *tables) ProvisionedMiB(pool, nodeID string) uint64 {
-	return get(provisions.in(t), provision{Place: footprint.Place{Pool: pool, NodeID: nodeID}}).mib
+	return provisions.in(t).Get(provision{Place: footprint.Place{Pool: pool, NodeID: nodeID}}).mib
 }
 
 // indexVolume replaces a volume in creatingVolumes and provisions. Either volume may be nil.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -109,7 +110,7 @@ func (s *sidecars) step(ctx context.Context, r *berthv1.Resource, spec *berthv1.
 	record(next, rollout.Jobs)
 	// If no job has the tasks, admission may refuse them, and with them every job that is submitted.
 	if err == nil && !rollout.Proven && !rollout.Held && int(next.GetBlocked()) == len(rollout.Jobs.jobs) {
-		if p, transient := rollout.probe(ctx, rollout.Jobs.in(workloadkind.SidecarBlocked).Items()); transient {
+		if p, transient := rollout.probe(ctx, slices.Collect(rollout.Jobs.in(workloadkind.SidecarBlocked).All())); transient {
 			next.Blocked, next.Queued = 0, next.GetBlocked()
 		} else if p != nil {
 			next.Failure = fmt.Sprintf("admission refuses its tasks in job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason))
@@ -125,7 +126,7 @@ func record(status *berthv1.SidecarStatus, t *Tracker) {
 	count := func(state string) uint32 { return uint32(t.in(state).Len()) }
 	status.Current, status.Queued, status.Blocked = count(workloadkind.SidecarCurrent), count(workloadkind.SidecarQueued), count(workloadkind.SidecarBlocked)
 	status.Updating, status.Progress = count(workloadkind.SidecarUpdating)+count(workloadkind.SidecarFailed), fmt.Sprintf("%d/%d", status.GetCurrent(), len(t.jobs))
-	if p, ok := t.in(workloadkind.SidecarFailed).Min(); ok {
+	if p, ok := t.in(workloadkind.SidecarFailed).Front(); ok {
 		status.Failure = cmp.Or(status.GetFailure(), fmt.Sprintf("job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason)))
 	}
 	for _, state := range []string{workloadkind.SidecarFailed, workloadkind.SidecarUpdating, workloadkind.SidecarBlocked} {

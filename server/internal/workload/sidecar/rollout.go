@@ -2,6 +2,7 @@ package sidecar
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/berthd/berth/internal/workload/workloadkind"
@@ -86,7 +87,7 @@ func (r *Rollout) Step(ctx context.Context, store *state.Store, now time.Time) e
 	}
 	updating := r.Jobs.in(workloadkind.SidecarUpdating)
 	if r.Resumed {
-		for _, p := range updating.Items() {
+		for _, p := range slices.Collect(updating.All()) {
 			if err := r.Writer.Evaluate(ctx, p.Job); err != nil {
 				return err
 			}

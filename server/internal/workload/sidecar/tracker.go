@@ -5,7 +5,7 @@ import (
 	"maps"
 	"math"
 
-	"github.com/tidwall/btree"
+	"github.com/tidwall/btree/v2"
 
 	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -18,7 +18,7 @@ import (
 type Tracker struct {
 	revision uint64
 	jobs     map[controller.Key]*Progress
-	byState  map[string]*btree.BTreeG[*Progress]
+	byState  map[string]*btree.Table[*Progress]
 	polled   map[controller.Key]bool
 }
 
@@ -39,7 +39,7 @@ func (t *Tracker) refresh(store *state.Store, inspect func(*state.View, *berthv1
 			t.set(key, inspect(view, view.Job(key.Namespace, key.Name)))
 		}
 	} else {
-		*t = Tracker{jobs: map[controller.Key]*Progress{}, byState: map[string]*btree.BTreeG[*Progress]{}, polled: map[controller.Key]bool{}}
+		*t = Tracker{jobs: map[controller.Key]*Progress{}, byState: map[string]*btree.Table[*Progress]{}, polled: map[controller.Key]bool{}}
 		for job := range view.JobsFrom("", "") {
 			t.set(keyOf(job), inspect(view, job))
 		}
@@ -64,18 +64,18 @@ func (t *Tracker) set(key controller.Key, p *Progress) {
 }
 
 // in returns the jobs in a state, by rank, namespace and name.
-func (t *Tracker) in(state string) *btree.BTreeG[*Progress] {
+func (t *Tracker) in(state string) *btree.Table[*Progress] {
 	if t.byState[state] == nil {
-		t.byState[state] = btree.NewBTreeG(func(a, b *Progress) bool {
-			return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.Job.GetNamespace(), b.Job.GetNamespace()), cmp.Compare(a.Job.GetName(), b.Job.GetName())) < 0
-		})
+		t.byState[state] = btree.NewTableOptions(btree.TableOptions[*Progress]{Compare: func(a, b *Progress) int {
+			return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.Job.GetNamespace(), b.Job.GetNamespace()), cmp.Compare(a.Job.GetName(), b.Job.GetName()))
+		}})
 	}
 	return t.byState[state]
 }
 
 // first returns the first n jobs in a state.
 func (t *Tracker) first(state string, n int) (jobs []*Progress) {
-	for p := range t.in(state).Scan {
+	for p := range t.in(state).All() {
 		if len(jobs) == n {
 			break
 		}
