@@ -85,7 +85,8 @@ func (f *fakeCluster) LeaveServer(context.Context, *berthv1.LeaveServerRequest) 
 }
 
 func (f *fakeCluster) GetVersion(context.Context, *berthv1.GetVersionRequest) (*berthv1.Version, error) {
-	return &berthv1.Version{Version: "0.1.0", Platform: "linux/arm64", Go: "go1.26", ClusterId: "c0000000-aaaa", Region: "eu", FeatureLevel: berthv1.FeatureLevel()}, nil
+	return &berthv1.Version{Version: "0.1.0", Platform: "linux/arm64", Go: "go1.26", ClusterId: "c0000000-aaaa", Region: "eu",
+		FeatureLevel: berthv1.FeatureLevel(), ClusterFeatureLevel: berthv1.FeatureLevel()}, nil
 }
 
 // StreamEvents sends three events and drops the connection once, to test resumption. It then ends

@@ -50,9 +50,10 @@ var (
 var volumeRules = map[string]volumeRule{
 	"VolumeService/CreateVolume": modelledBy(opCreate, volumeOperation{"clone", (*volumeModel).clone},
 		volumeOperation{"restore a backup", (*volumeModel).restoreByID}, volumeOperation{"restore by name", (*volumeModel).restoreByName}),
-	"VolumeService/DeleteVolume":  modelledBy(opRecreate),
-	"VolumeService/RenameVolume":  modelledBy(opRename),
-	"VolumeService/RestoreVolume": modelledBy(volumeOperation{"undelete", (*volumeModel).undelete}),
+	"VolumeService/DeleteVolume":      modelledBy(opRecreate),
+	"VolumeService/DeleteVolumeFiles": {harmless: "needs a shared volume; see volume_shared_size.txtar"},
+	"VolumeService/RenameVolume":      modelledBy(opRename),
+	"VolumeService/RestoreVolume":     modelledBy(volumeOperation{"undelete", (*volumeModel).undelete}),
 	"VolumeService/UpdateVolume": modelledBy(volumeOperation{"grow", (*volumeModel).grow}, volumeOperation{"move", (*volumeModel).move},
 		volumeOperation{"run schedules", (*volumeModel).runSchedules}),
 	"VolumeService/FormatPool":           {harmless: "never changes a formatted LUN, and wipes none that should hold volumes; see TestFormatPool"},

@@ -31,11 +31,14 @@ func NodesOfPorts(ctx context.Context, service berthv1.NodeServiceClient, allocs
 		}
 	}
 	if len(allocsOn) > maxNodeRequests {
-		for node := range client.Pages(func(token string) ([]*berthv1.Node, string, error) {
+		for node, err := range client.Pages(func(token string) ([]*berthv1.Node, string, error) {
 			r, err := service.ListNodes(ctx, &berthv1.ListNodesRequest{PageToken: token})
 			return r.GetNodes(), r.GetNextPageToken(), err
 		}) {
-			add(node.GetId(), node) // an error ends the list
+			if err != nil {
+				break
+			}
+			add(node.GetId(), node)
 		}
 		return byAlloc
 	}

@@ -12,7 +12,7 @@ import (
 const (
 	// DefaultTarget is the target of a backup block that names none.
 	DefaultTarget = "default"
-	// ProjectTarget, in a volume's backup block, stands for the target of the namespace's policy.
+	// ProjectTarget stands for the target of the namespace's policy in a volume's backup block.
 	ProjectTarget = "project"
 )
 

@@ -12,7 +12,9 @@ import (
 const OversizeReason = "is read-only because it exceeds its size; grow it with berth volume resize, or use berth volume delete-files"
 
 // Oversize reports whether a shared volume held more than its current size at its last measurement.
-func Oversize(v *berthv1.Volume) bool { return v.GetState().GetOversizeMib() > v.GetSpec().GetSizeMib() }
+func Oversize(v *berthv1.Volume) bool {
+	return v.GetState().GetOversizeMib() > v.GetSpec().GetSizeMib()
+}
 
 // The limits of one deletion of files.
 const maxPaths, maxPathBytes = 1000, 64 << 10

@@ -4,7 +4,7 @@ import json
 import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from berth import errors, models
 from berth._connection import Connection
@@ -15,7 +15,6 @@ from berth._request import Request
 from berth._settings import Settings, load_login
 from berth.api import API
 
-T = TypeVar("T")
 StrPath = str | os.PathLike[str]
 
 
@@ -88,7 +87,7 @@ class Client:
         """Return a handle for an existing job."""
         return JobHandle(self._connection, name, namespace or self.namespace)
 
-    def watch(self, read: Callable[[int], T]) -> Iterator[T]:
+    def watch[T](self, read: Callable[[int], T]) -> Iterator[T]:
         """Yield the result of a blocking query now, and whenever it may have changed.
 
         `read` makes one call with the index that it gets: `lambda index: client.api.node.list_nodes(index=index)`.

@@ -4,7 +4,6 @@ import re
 import threading
 import time
 from functools import cached_property
-from typing import TypeVar
 
 import httpx
 import msgspec
@@ -15,9 +14,6 @@ from berth._request import Request
 from berth._server import CONNECT_TIMEOUT, select_servers
 from berth._settings import Login, Settings
 from berth._stream import ConnectFailed, Stream, converting_errors, frames, problem_in
-
-T = TypeVar("T")
-Item = TypeVar("Item", models.Job, models.Variable)
 
 RETRY_FOR = 10.0  # seconds, which outlasts an election
 MAX_WAIT = 600.0  # seconds; the server's limit for a blocking query
@@ -57,18 +53,18 @@ class Connection:
         """The namespace of requests that name none."""
         return self._namespace or own_project(self.call(models.Caller, Request("GET", "/v1/auth/caller"))) or "default"
 
-    def in_namespace(self, item: Item | None) -> Item | None:
+    def in_namespace[Item: (models.Job, models.Variable)](self, item: Item | None) -> Item | None:
         """Return an item with the default namespace, unless it has one."""
         return msgspec.structs.replace(item, namespace=self.namespace) if item and not item.namespace else item
 
-    def call(self, result: type[T], request: Request) -> T:
+    def call[T](self, result: type[T], request: Request) -> T:
         """Return the result of a request."""
         response = self._send(request, "application/json", self._read_timeout(request), stream=False)
         self.last_response.index = int(response.headers.get("Berth-Index", 0))
         with converting_errors(response.url):
             return decode(response.content, result)
 
-    def stream(self, frame: type[T], request: Request) -> Stream[T]:
+    def stream[T](self, frame: type[T], request: Request) -> Stream[T]:
         """Start a request whose response is a sequence of messages."""
         response = self._send(request, "application/x-ndjson", None, stream=True)
         return Stream(response, lambda chunks: frames(chunks, frame))

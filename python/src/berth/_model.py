@@ -3,11 +3,9 @@
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
-
-T = TypeVar("T")
 
 # The server reads free-form objects, such as a resource's spec, as doubles.
 MAX_EXACT_INTEGER = 2**53
@@ -50,6 +48,6 @@ def _quote_large_integers(value: Any) -> Any:
     return str(value) if isinstance(value, int) and abs(value) > MAX_EXACT_INTEGER else value
 
 
-def decode(data: bytes, result: type[T]) -> T:
+def decode[T](data: bytes, result: type[T]) -> T:
     """Decode a response, in which 64-bit numbers are strings."""
     return msgspec.json.decode(data, type=result, strict=False)

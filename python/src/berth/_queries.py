@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from berth import errors
 from berth._connection import Connection
@@ -14,17 +14,13 @@ class _Page(Protocol):
     next_page_token: str
 
 
-T = TypeVar("T")
-Page = TypeVar("Page", bound=_Page)
-
-
-def watch(connection: Connection, read: Callable[[int], T], deadline: float = float("inf")) -> Iterator[T]:
+def watch[T](connection: Connection, read: Callable[[int], T], deadline: float = float("inf")) -> Iterator[T]:
     """Yield the results of a blocking query until a deadline. After the first result, outages are retried."""
     index = 0
     while True:
         try:
             result = read(index)
-        except (errors.Unavailable, errors.Timeout):
+        except errors.Unavailable, errors.Timeout:
             if not index:
                 raise
             time.sleep(OUTAGE_DELAY)
@@ -36,7 +32,7 @@ def watch(connection: Connection, read: Callable[[int], T], deadline: float = fl
             return
 
 
-def pages(read: Callable[[str], Page]) -> Iterator[Page]:
+def pages[Page: _Page](read: Callable[[str], Page]) -> Iterator[Page]:
     """Yield all pages of a list."""
     page = read("")
     yield page

@@ -36,7 +36,7 @@ class Settings:
     client_key: str = ""
     tls_server_name: str = ""
 
-    def or_environment(self) -> "Settings":
+    def or_environment(self) -> Settings:
         """Return these settings, with the environment's values for the empty ones."""
         return Settings(
             self.address or os.getenv("BERTH_ADDR", ""),

@@ -3,7 +3,7 @@
 import contextlib
 import ssl
 from collections.abc import Callable, Iterable, Iterator
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 import httpx
 import msgspec
@@ -11,10 +11,8 @@ import msgspec
 from berth import errors, models
 from berth._model import decode
 
-T = TypeVar("T")
 
-
-class Stream(Generic[T]):
+class Stream[T]:
     """An iterator over the items of a response. Close it, or use `with`, to stop before its end.
 
     Closing the stream of an operation in progress may cancel the operation. A stream that breaks raises an exception.
@@ -47,7 +45,7 @@ class Stream(Generic[T]):
         self.close()
 
 
-def frames(chunks: Iterable[bytes], frame: type[T]) -> Iterator[T]:
+def frames[T](chunks: Iterable[bytes], frame: type[T]) -> Iterator[T]:
     """Decode one message from each line, and raise the problem that ends a failed stream."""
     pending = b""
     for chunk in chunks:

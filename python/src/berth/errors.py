@@ -14,7 +14,7 @@ class BerthError(Exception):
 
     kind = ""
 
-    def __init__(self, reason: str, field: str = "", remedy: str = "", causes: Sequence["BerthError"] = ()) -> None:
+    def __init__(self, reason: str, field: str = "", remedy: str = "", causes: Sequence[BerthError] = ()) -> None:
         super().__init__(reason)
         self.reason, self.field, self.remedy, self.causes = reason, field, remedy, list(causes)
 

@@ -100,7 +100,7 @@ func TestReferencesAreComparable(t *testing.T) {
 				t.Errorf("verified %v: %s has %+v, the engine %+v", verify, name, f, r.Engine)
 			}
 			if (f.Mismatches != nil) != verify || verify && (*f.Mismatches == 0) != (name == "full_scan") {
-				t.Errorf("verified %v: %s has %d mismatches of %d", verify, name, f.Mismatches, f.Compared)
+				t.Errorf("verified %v: %s has the wrong number of mismatches: %+v", verify, name, f)
 			}
 		}
 	}

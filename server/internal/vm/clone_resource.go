@@ -80,7 +80,16 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 			*name, *ref = "", ""
 		}
 	}
+	more, err := c.seedDisks(view, o, from, definition{nil, spec, resolved})
+	if err != nil {
+		return definition{}, nil, err
+	}
+	return definition{nil, spec, resolved}, append(warnings, more...), nil
+}
 
+// seedDisks gives the definition of the new VM the disks of its origin that are available.
+func (c creation) seedDisks(view *state.View, o *origin, from, to definition) (warnings []string, _ error) {
+	spec, resolved := to.spec, to.resolved
 	resolved.Disks = nil
 	for _, disk := range append(from.qemuDisks(), &berthv1.QemuDisk{Name: stateDisk}) {
 		name := disk.GetName()
@@ -100,16 +109,16 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 			}
 			fitBlock(block, volume)
 		case attached && o.recycled && name == vmkind.RootDisk:
-			return definition{}, nil, problem.New(problem.Conflict, "name", "a VM of another name cannot write to the attached volume %s, which is the root disk", block.GetVolume()).
+			return nil, problem.New(problem.Conflict, "name", "a VM of another name cannot write to the attached volume %s, which is the root disk", block.GetVolume()).
 				WithRemedy("recover the VM under its own name, %s", o.resource.GetName())
 		case attached && o.recycled: // another VM may be using the volume by now
 			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
 			warnings = append(warnings, "the VM has no disk "+name+", because a VM of another name does not get the writable attached volume "+block.GetVolume())
 		case name == vmkind.RootDisk && o.recycled:
-			return definition{}, nil, problem.New(problem.Conflict, "disks", "volume %s, which is the VM's root disk, no longer exists", block.GetVolume()).
+			return nil, problem.New(problem.Conflict, "disks", "volume %s, which is the VM's root disk, no longer exists", block.GetVolume()).
 				WithRemedy("restore it first, with %s %s", problem.Command("berth volume restore"), block.GetVolume())
 		case name == vmkind.RootDisk:
-			return definition{}, nil, errNotCopied(name)
+			return nil, errNotCopied(name)
 		case name != stateDisk:
 			spec.Disks = slices.DeleteFunc(spec.Disks, func(other *berthv1.VMDisk) bool { return other == block })
 			warnings = append(warnings, "the VM has no disk "+name+", because its content is not available")
@@ -117,7 +126,7 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 			warnings = append(warnings, "the VM has new UEFI variables and TPM state, because its state volume has left the recycle bin")
 		}
 	}
-	return definition{nil, spec, resolved}, warnings, nil
+	return warnings, nil
 }
 
 // fitBlock makes a disk's block, which may be nil, describe a volume that the VM owns.

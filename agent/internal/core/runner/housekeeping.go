@@ -138,7 +138,7 @@ func (a *alloc) maybeCleanUp() {
 	}
 	a.cleaned = a.cleaned || ready
 	m.mu.Unlock()
-	backoff := delay.Doubling(retryMin, retryMax)
+	backoff := delay.Doubling(firstRetry, maxRetry)
 	for ready {
 		err := m.fault("before delete")
 		if err != nil {

@@ -179,7 +179,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	m.mu.Unlock()
 	m.wg.Go(func() {
 		for panics.Catch(m.log, panics.Runner, func() { m.disks.Run(ctx) }) != nil && ctx.Err() == nil {
-			delay.Sleep(ctx, retryMax)
+			delay.Sleep(ctx, maxRetry)
 		}
 	})
 	m.housekeeping(ctx)

@@ -81,7 +81,7 @@ func (t *task) unwatchCondition() {
 
 func (t *task) observe(ctx context.Context, o drivers.Observer, onReport func()) {
 	var limitedUntil time.Time // the rate limit is used up until this time
-	backoff := delay.Doubling(retryMin, retryMax)
+	backoff := delay.Doubling(firstRetry, maxRetry)
 	for {
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()

@@ -79,7 +79,7 @@ func (t *task) handlePanic(ctx context.Context, cause error) {
 		t.m.guard(func() { t.abandon(ctx) })
 	}
 	t.m.guard(func() { t.publish(true) })
-	delay.Sleep(ctx, min(time.Duration(t.panics-1)*retryMin, retryMax))
+	delay.Sleep(ctx, min(time.Duration(t.panics-1)*firstRetry, maxRetry))
 }
 
 // abandon ends a task whose normal stop or cleanup keeps panicking. A task that may still be

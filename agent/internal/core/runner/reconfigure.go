@@ -163,7 +163,7 @@ func (t *task) followReconfigure() {
 
 // prefetch retries with backoff until it succeeds, fails permanently or is cancelled.
 func prefetch(ctx context.Context, d drivers.Prefetcher, dt *drivers.Task, progress func(string)) error {
-	backoff := delay.Doubling(retryMin, retryMax)
+	backoff := delay.Doubling(firstRetry, maxRetry)
 	for {
 		err := d.Prefetch(ctx, dt, progress)
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {

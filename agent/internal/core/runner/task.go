@@ -52,7 +52,7 @@ func newTask(a *alloc, name string, rec *store.Task) *task {
 		log: a.m.log.With("alloc", a.id, "task", name), rec: rec,
 		done:       make(chan struct{}),
 		mailbox:    mailbox{wake: make(chan struct{}, 1)},
-		retryState: retryState{backoff: delay.Doubling(retryMin, retryMax)},
+		retryState: retryState{backoff: delay.Doubling(firstRetry, maxRetry)},
 	}
 	if rec != nil {
 		t.stopTimes = stopTimes{rec.GroupStop, rec.Stop}

@@ -11,10 +11,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// A failed driver operation is retried after retryMin, doubling up to retryMax.
+// A failed driver operation is retried after firstRetry, doubling up to maxRetry.
 const (
-	retryMin = time.Second
-	retryMax = 30 * time.Second
+	firstRetry = time.Second
+	maxRetry   = 30 * time.Second
 )
 
 // driverOutageRetries is how often a start is retried while the driver is unhealthy, which takes about
@@ -61,7 +61,7 @@ func (t *task) awaitDriver(ctx context.Context, d drivers.Driver, operation stri
 	if !problem.Is(cause, problem.Unavailable) || t.failures >= driverOutageRetries {
 		return false
 	}
-	probeCtx, cancel := context.WithTimeout(ctx, retryMax)
+	probeCtx, cancel := context.WithTimeout(ctx, maxRetry)
 	defer cancel()
 	if info, err := d.Probe(probeCtx); err == nil && info.GetHealthy() {
 		return false

@@ -40,11 +40,11 @@ import (
 const (
 	// The range of protocol versions that this agent speaks.
 	minProtocol, maxProtocol = 2, 2
-	// The delay between passes over all servers grows from dialMin to dialMax. With jitter, it
+	// The delay between passes over all servers grows from firstRedial to maxRedial. With jitter, it
 	// must stay well below a new leader's grace period (TTL plus Grace in package dispatch, 10.5
 	// s), or nodes would be marked down after every loss of quorum.
-	dialMin = 100 * time.Millisecond
-	dialMax = 4 * time.Second
+	firstRedial = 100 * time.Millisecond
+	maxRedial   = 4 * time.Second
 	// stableSession is how long a session must last to reset the backoff.
 	stableSession = 10 * time.Second
 	// staleTimeout is how long outdated assignments are refused. A lagging server catches up, but
@@ -196,7 +196,7 @@ func (c *Client) Run(ctx context.Context) error {
 	c.lastContact = time.Now()
 	c.mu.Unlock()
 	c.cfg.Contact(time.Now())
-	backoff := delay.Jittered(dialMin, dialMax)
+	backoff := delay.Jittered(firstRedial, maxRedial)
 	for ctx.Err() == nil {
 		for _, addr := range c.shuffledAddresses(c.lastServer) {
 			c.lastServer = addr
@@ -215,7 +215,7 @@ func (c *Client) Run(ctx context.Context) error {
 			if time.Since(began) >= stableSession {
 				break // the list may have changed
 			}
-			delay.Sleep(ctx, jitter(dialMin/5))
+			delay.Sleep(ctx, jitter(firstRedial/5))
 		}
 		delay.Sleep(ctx, backoff.NextBackOff())
 	}

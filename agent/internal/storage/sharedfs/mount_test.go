@@ -16,8 +16,8 @@ func TestCephMonitorsAreResolved(t *testing.T) {
 	}
 	for source, want := range map[string]string{
 		"a.example:3300,192.0.2.2,[2001:db8::2],[2001:db8::3]:6789:/a:/b": "192.0.2.1:3300,192.0.2.2,[2001:db8::2],[2001:db8::3]:6789:/a:/b",
-		"gone.invalid,a.example:/":                                        "192.0.2.1:/",
-		"gone.invalid:/":                                                  "",
+		"gone.invalid,a.example:/": "192.0.2.1:/",
+		"gone.invalid:/":           "",
 	} {
 		b, err := New(storage.Pool{Spec: &berthv1.StoragePool{Filesystem: &berthv1.FilesystemPool{Type: "cephfs", Source: source}}})
 		if err != nil {

@@ -105,8 +105,10 @@ func (o *orderer) valid(changes []*berthv1.ResourceChanged) bool {
 		o.work += len(changes)
 		return false
 	}
-	for range o.together(changes) {
-		return false
+	for _, err := range o.together(changes) {
+		if err != nil {
+			return false
+		}
 	}
 	return true
 }

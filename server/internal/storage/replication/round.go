@@ -58,7 +58,8 @@ func (u *unit) take(ctx context.Context, round *berthv1.ReplicationRound, vm *be
 	}
 	before, _ := u.split(idsOf(round.GetParts()))
 	if at := slices.IndexFunc(before, reverting); at >= 0 {
-		return controllers.Waiting(cmp.Or(volumerules.Busy(before[at]), volumerules.Incomplete(before[at])).Reason)
+		busy, incomplete := volumerules.Busy(before[at]), volumerules.Incomplete(before[at])
+		return controllers.Waiting(cmp.Or(busy, incomplete).Reason)
 	}
 	switch writers := writersOf(before); {
 	case len(writers) == 0 || u.spec.GetVm() == "":
