@@ -33,7 +33,7 @@ func TestMarkedDisksSurviveRandomOperations(t *testing.T) {
 	}
 	for seed := range seeds(6) {
 		for _, sticky := range []bool{false, true} {
-			t.Run(fmt.Sprintf("seed=%d,sticky=%t", seed, sticky), func(t *testing.T) {
+			t.Run(fmt.Sprintf("seed-%d-sticky-%t", seed, sticky), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					v := newMarkedVM(t, uint64(seed), sticky)
 					defer v.close()

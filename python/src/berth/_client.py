@@ -10,7 +10,7 @@ from berth import errors, models
 from berth._connection import Connection
 from berth._job import JobHandle
 from berth._model import to_json
-from berth._queries import Page, pages, watch
+from berth._queries import Paged, pages, watch
 from berth._request import Request
 from berth._settings import Settings, load_login
 from berth.api import API
@@ -94,7 +94,7 @@ class Client:
         """
         return watch(self._connection, read)
 
-    def pages(self, read: Callable[[str], Page]) -> Iterator[Page]:
+    def pages[Page: Paged](self, read: Callable[[str], Page]) -> Iterator[Page]:
         """Yield all pages of a list, such as `lambda token: client.api.job.list_jobs(page_token=token)`."""
         return pages(read)
 

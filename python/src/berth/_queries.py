@@ -10,7 +10,7 @@ from berth._connection import Connection
 OUTAGE_DELAY = 1.0  # seconds
 
 
-class _Page(Protocol):
+class Paged(Protocol):
     next_page_token: str
 
 
@@ -32,7 +32,7 @@ def watch[T](connection: Connection, read: Callable[[int], T], deadline: float =
             return
 
 
-def pages[Page: _Page](read: Callable[[str], Page]) -> Iterator[Page]:
+def pages[Page: Paged](read: Callable[[str], Page]) -> Iterator[Page]:
     """Yield all pages of a list."""
     page = read("")
     yield page

@@ -190,7 +190,7 @@ func TestListRefuses(t *testing.T) {
 		{"filter=" + urlEscape(`name ==`), "filter", ""},
 		{"filter=" + urlEscape(`nmae == "x"`), "filter", `unknown field "nmae"`},
 		{"filter=" + urlEscape(`priority == "high"`), "filter", ""},
-		{"filter=" + urlEscape(`priority is empty`), "filter", "does not support the type"},
+		{"filter=" + urlEscape(`priority is empty`), "filter", "is-empty operations on type"},
 		{"filter=" + urlEscape(`name matches "["`), "filter", "regular expression"},
 		{"filter=" + urlEscape(deep), "filter", ""},
 		{"filter=" + strings.Repeat("x", 1025), "filter", "too long"},

@@ -70,8 +70,8 @@ func (f *Filter) Matches(item proto.Message) (bool, error) {
 	return f.evaluate(f.fieldValues(item.ProtoReflect()))
 }
 
-// evaluate runs the expression. The evaluator panics on a type mismatch, such as "is empty" on a
-// number, which is reported as an invalid filter.
+// evaluate runs the expression. The evaluator panics on some type mismatches, which are reported as
+// an invalid filter.
 func (f *Filter) evaluate(datum map[string]any) (kept bool, err error) {
 	defer func() {
 		if p := recover(); p != nil {
