@@ -65,7 +65,7 @@ func (a *Alloc) ShallowCopy() *Alloc {
 		Reschedules: a.GetReschedules(), RescheduleAfter: a.GetRescheduleAfter(),
 		Canary: a.GetCanary(), Health: a.GetHealth(), HealthTime: a.GetHealthTime(), Moved: a.GetMoved(), Incoming: a.GetIncoming(),
 		Attempt: a.GetAttempt(), StopCause: a.GetStopCause(), NotMigratedReason: a.GetNotMigratedReason(), Standby: a.GetStandby(), Power: a.GetPower(),
-		VmPlatforms: a.GetVmPlatforms(), ImexChannel: cmp.Or(a, &Alloc{}).ImexChannel,
+		VmPlatforms: a.GetVmPlatforms(), ImexChannel: cmp.Or(a, &Alloc{}).ImexChannel, Restore: a.GetRestore(),
 		CreateTime: a.GetCreateTime(), ModifyTime: a.GetModifyTime(),
 		CreateRevision: a.GetCreateRevision(), ModifyRevision: a.GetModifyRevision(), AssignRevision: a.GetAssignRevision(),
 	}

@@ -148,8 +148,11 @@ func TestConsoleTakeover(t *testing.T) {
 			in, keys := io.Pipe()
 			defer keys.Close()
 			wg.Go(func() { t.Logf("console of %q ended: %v", text, c.Console(ctx, in, out)) })
-			wg.Go(func() { io.WriteString(keys, text) })
-			eventually(t, "the echo of "+text, func() bool { return strings.Contains(out.String(), text) })
+			// ipmi_sim drops a session's first packet as a duplicate if the previous session has sent only one.
+			for n := 1; n <= 2; n++ {
+				wg.Go(func() { io.WriteString(keys, text) })
+				eventually(t, "the echo of "+text, func() bool { return strings.Count(out.String(), text) >= n })
+			}
 			if _, err := c.Power(ctx); err != nil {
 				t.Errorf("a command while the console is attached: %v", err)
 			}

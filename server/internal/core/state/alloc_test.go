@@ -27,7 +27,7 @@ import (
 func TestRowsKeepEveryField(t *testing.T) {
 	whole := &berthv1.Alloc{Id: idA}
 	fill(whole.ProtoReflect(), 0)
-	whole.ImexChannel = nil // it is only sent to agents
+	whole.ImexChannel, whole.Restore = nil, nil // the first is only sent to agents, and the second only to clients
 	for _, one := range append([]*berthv1.Alloc{whole}, fieldByField(whole)...) {
 		s := New()
 		one.Id, one.NodeId = idA, "n"
