@@ -4,7 +4,7 @@ import { execSync } from "node:child_process";
 // The headless shell is Chromium without the browser's own UI, and needs much less CPU time.
 const findChromium = "command -v chromium-headless-shell || command -v chromium";
 
-// The tests need a cluster, which e2e/testdata/script/console.txtar provides.
+// The tests need a cluster, which e2e/testdata/netns/console.txtar provides.
 export default defineConfig({
   testDir: "tests",
   outputDir: process.env.WORK ? `${process.env.WORK}/test-results` : "test-results",

@@ -1,4 +1,4 @@
-// Input that forms must neither lose nor change. Run by e2e/testdata/script/console_full.txtar.
+// Input that forms must neither lose nor change. Run by e2e/testdata/netns/console_full.txtar.
 import { expect } from "@playwright/test";
 import { berth, button, card, confirm, fill, inspect, open, row, signIn, tab, test } from "./fixtures";
 import { enter, save } from "./form";

@@ -1,4 +1,4 @@
-// Run by e2e/testdata/script/console_full.txtar, which submits the jobs.
+// Run by e2e/testdata/netns/console_full.txtar, which submits the jobs.
 import { expect } from "@playwright/test";
 import { readFileSync } from "node:fs";
 import { berth, button, card, confirm, fill, open, plan, row, runningAlloc, shot, signIn, tab, test } from "./fixtures";

@@ -1,4 +1,4 @@
-// Run by e2e/testdata/script/console_full.txtar.
+// Run by e2e/testdata/netns/console_full.txtar.
 import { expect } from "@playwright/test";
 import { button, confirm, fill, open, row, shot, shotTabs, signIn, tab, test } from "./fixtures";
 import { save } from "./form";

@@ -1,4 +1,4 @@
-// The navigation, the search and the generated forms. Run by e2e/testdata/script/console.txtar.
+// The navigation, the search and the generated forms. Run by e2e/testdata/netns/console.txtar.
 import { expect } from "@playwright/test";
 import { equal } from "node:assert/strict"; // expect is too slow for a loop
 import { soleProject } from "../src/auth/session";

@@ -226,7 +226,7 @@ type Node struct {
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Storage pools that the node uses.
 	StoragePools []*NodePool `protobuf:"bytes,70,rep,name=storage_pools,json=storagePools,proto3" json:"storage_pools,omitempty"`
-	// Total size of the node's volumes in the pool "local". Servers set it, and deduct it from the disk.
+	// Space reserved for the node's volumes in the pool "local". Servers set it, and deduct it from the disk.
 	VolumeMib uint64 `protobuf:"varint,71,opt,name=volume_mib,json=volumeMib,proto3" json:"volume_mib,omitempty"`
 	// Addresses of load balancers: "" for one that the node holds, or why it cannot hold one.
 	Announcements map[string]string `protobuf:"bytes,75,rep,name=announcements,proto3" json:"announcements,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`

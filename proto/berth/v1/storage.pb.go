@@ -128,8 +128,8 @@ func (VolumeCopy_Method) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_storage_proto_rawDescGZIP(), []int{15, 0}
 }
 
-// StoragePool is storage in which volumes are created. It has exactly one of the blocks local,
-// rbd, filesystem, lun, lvm and csi. The pool "local" exists on every node without being declared.
+// StoragePool is storage in which volumes are created. It has one of the blocks local, rbd, filesystem,
+// lun, lvm and csi. The pool "local" exists on every node, and needs a declaration only to change it.
 type StoragePool struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Local      *LocalPool             `protobuf:"bytes,1,opt,name=local,proto3" json:"local,omitempty"`
