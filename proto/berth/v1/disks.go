@@ -176,3 +176,9 @@ func (x *Task) VMVolumes() []VolumeDisk {
 	}
 	return all
 }
+
+// DefaultHostGrace is a time in which a host can reboot. It is part of the promised Go API.
+//
+// Deprecated: an instance with persistent disks waits for its node without a limit, unless its group
+// sets on_disconnect.lost_after.
+const DefaultHostGrace = 10 * time.Minute
