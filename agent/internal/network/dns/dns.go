@@ -114,7 +114,7 @@ func (s *Server) serve(ctx context.Context) error {
 	udp.Close()
 	tcp.Close()
 	for range running {
-		_ = <-errs // caused by the closing
+		<-errs //nolint:errcheck // caused by the closing
 	}
 	if err == nil {
 		err = errors.New("the listener stopped")

@@ -141,7 +141,7 @@ func feed(ctx context.Context, mode, path string, size int64, next func() (offse
 		if err != nil && !errors.Is(err, io.EOF) {
 			cancel()
 			_ = w.Close()
-			_ = <-done // caused by the cancellation
+			<-done //nolint:errcheck // caused by the cancellation
 			return err
 		}
 		if err != nil || writeFrame(w, offset, data) != nil {
