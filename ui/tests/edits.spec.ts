@@ -144,6 +144,7 @@ test("leaving the page during an upload asks first", async ({ page }) => {
   const asked = page.waitForEvent("dialog").then((question) => question.dismiss().then(() => question.type()));
   await page.close({ runBeforeUnload: true });
   expect(await asked).toBe("beforeunload");
+  await expect(dialog(page)).not.toContainText("The work continues");
   await button(page, "Cancel").click();
   await expect(row(page, "held")).toHaveCount(0);
 });

@@ -225,7 +225,7 @@ test("undelete a VM", async ({ page }) => {
   await shot(page, "vms-deleted");
 
   // The recycle bin has the VM as one item, and names the volume.
-  await page.getByRole("link", { name: "Recycle bin" }).click();
+  await open(page, "Recycle bin");
   await expect(row(page, "VM copy")).toContainText("copy.root, copy.data");
   await expect(row(page, "volume fresh.root")).toBeVisible();
   await expect(row(page, "volume copy.root")).toHaveCount(0);

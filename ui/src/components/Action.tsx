@@ -37,10 +37,12 @@ export interface ActionProps {
   tone?: "primary" | "danger";
   /** continues explains where to follow the work, which closing the dialog does not stop. */
   continues?: string;
+  /** aborts is set if closing the dialog does stop the work, as for an upload. */
+  aborts?: boolean;
 }
 
 /** Action is a button that changes the cluster. It is disabled without the needed capability. */
-export function Action({ label, need, run, obstacle, subject, title, children, tone, continues }: ActionProps) {
+export function Action({ label, need, run, obstacle, subject, title, children, tone, continues, aborts }: ActionProps) {
   const can = useCan();
   const allowed = !need || can(...need);
   const [open, setOpen] = useState(false);
@@ -57,6 +59,7 @@ export function Action({ label, need, run, obstacle, subject, title, children, t
     },
   });
   const warnings = action.data instanceof Caution ? action.data.warnings : [];
+  const outlastsDialog = action.isPending && !aborts;
   const start = () => {
     action.reset();
     setShown(JSON.stringify(subject));
@@ -82,10 +85,10 @@ export function Action({ label, need, run, obstacle, subject, title, children, t
           {children}
           <Warnings warnings={warnings} />
           <ErrorBox error={action.error} labelled />
-          {action.isPending && <small>The work continues if you close this dialog. {continues}</small>}
+          {outlastsDialog && <small>The work continues if you close this dialog. {continues}</small>}
           <div className="row end">
             <button type="button" onClick={() => setOpen(false)}>
-              {action.isPending ? "Close" : "Cancel"}
+              {outlastsDialog ? "Close" : "Cancel"}
             </button>
             <button className={tone === "danger" ? "danger solid" : "primary"} disabled={action.isPending}>
               {warnings.length > 0 ? "Confirm" : label === "Edit" ? "Save" : label}

@@ -13,7 +13,14 @@ export function UploadContainerImage() {
       await push(await readArchive(input.current!.files![0]!), `${form("namespace")}/${repository}`, tag, transfer);
     });
   return (
-    <Action label="Upload" tone="primary" title="Upload a container image" need={["image-push", "*"]} run={upload}>
+    <Action
+      label="Upload"
+      tone="primary"
+      title="Upload a container image"
+      need={["image-push", "*"]}
+      run={upload}
+      aborts
+    >
       <Field label="File (from docker save, podman save or skopeo copy)" type="file" required ref={input} />
       <Field
         label="Name"

@@ -41,7 +41,7 @@ export function UploadImage() {
     await run((transfer) => put(url, file, transfer));
   };
   return (
-    <Action label="Upload" tone="primary" title="Upload an image" need={need} run={upload}>
+    <Action label="Upload" tone="primary" title="Upload an image" need={need} run={upload} aborts>
       <Field label="File (a disk image, ISO, OVA or kernel)" type="file" required ref={input} />
       <Field
         label="Name"

@@ -44,6 +44,7 @@ export function Export({ vm, snapshot = "" }: SourceProps) {
       need={["storage", vm.namespace]}
       obstacle={unplaced(vm)}
       run={run}
+      aborts
     >
       <Fields vm={vm} snapshot={snapshot} transfer={transfer} />
       {meter}
