@@ -38,7 +38,7 @@ func (d *deployment) chooseTarget(ctx context.Context) (err error) {
 			d.builtFrom, d.built = old.Build(), content.GetImage()
 		}
 		if d.source == sourceCatalogue && d.q.GetCatalogue() != "" {
-			d.input.Stored = keepPlainHTTP(d.pack, d.input.Stored)
+			d.input.Stored = keepEarlierDefaults(d.pack, d.input.Stored)
 		}
 	}
 	if err := d.readSource(ctx); err != nil {

@@ -39,13 +39,18 @@ func dropRefusedEntries(p *pack.Pack, in pack.Input) (dropped []string) {
 	return dropped
 }
 
-// keepPlainHTTP returns the stored values of an installation of p with tls set, if it serves plain HTTP only by
-// p's default. Later versions of the built-in packs default to TLS, and an upgrade must not lock out the clients.
-func keepPlainHTTP(p *pack.Pack, stored map[string]string) map[string]string {
-	if r, err := p.Describe(pack.Input{Stored: stored}); err != nil || r.Effective["tls"] != "false" {
+// earlierDefaults are defaults that later versions of the built-in packs have changed. An upgrade
+// keeps them, because TLS would lock out the clients, and the volumes stay in their pool.
+var earlierDefaults = map[string]string{"tls": "false", "pool": `"local"`}
+
+// keepEarlierDefaults returns the stored values of an installation of p, with the earlierDefaults that it uses.
+func keepEarlierDefaults(p *pack.Pack, stored map[string]string) map[string]string {
+	r, err := p.Describe(pack.Input{Stored: stored})
+	if err != nil {
 		return stored
 	}
-	values := map[string]string{"tls": "false"}
+	values := maps.Clone(earlierDefaults)
+	maps.DeleteFunc(values, func(name, value string) bool { return r.Effective[name] != value })
 	maps.Copy(values, stored)
 	return values
 }

@@ -11,26 +11,49 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// withDefault returns a built-in pack, and the same with another default for a variable.
+func withDefault(t *testing.T, name, variable, now, before string) (current, earlier *pack.Pack) {
+	t.Helper()
+	current, err := pack.Builtin(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	declaration := regexp.MustCompile(`variable "` + variable + `" \{[^}]*\}`)
+	var files []*berthv1.PackFile
+	for _, f := range current.Files() {
+		f = proto.CloneOf(f)
+		f.Data = declaration.ReplaceAllFunc(f.GetData(), func(block []byte) []byte { return bytes.Replace(block, []byte(now), []byte(before), 1) })
+		files = append(files, f)
+	}
+	if earlier, err = pack.New(files); err != nil {
+		t.Fatal(err)
+	}
+	return current, earlier
+}
+
+func TestOnlyNewInstallationsUseTheDefaultPool(t *testing.T) {
+	current, earlier := withDefault(t, "postgresql", "pool", `""`, `"local"`)
+	for want, stored := range map[string]map[string]string{
+		`""`:      keepEarlierDefaults(current, nil),
+		`"local"`: keepEarlierDefaults(earlier, nil),
+		`"nas"`:   keepEarlierDefaults(earlier, map[string]string{"pool": `"nas"`}),
+	} {
+		r, err := current.Describe(pack.Input{Stored: stored})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := r.Effective["pool"]; got != want {
+			t.Errorf("with %v: pool = %s, want %s", stored, got, want)
+		}
+	}
+}
+
 func TestOnlyNewInstallationsSwitchToTLS(t *testing.T) {
-	tlsDefault := regexp.MustCompile(`variable "tls" \{[^}]*\}`)
 	for _, name := range []string{"function", "java-app", "monitoring"} {
-		current, err := pack.Builtin(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var files []*berthv1.PackFile
-		for _, f := range current.Files() {
-			f = proto.CloneOf(f)
-			f.Data = tlsDefault.ReplaceAllFunc(f.GetData(), func(block []byte) []byte { return bytes.Replace(block, []byte("true"), []byte("false"), 1) })
-			files = append(files, f)
-		}
-		earlier, err := pack.New(files)
-		if err != nil {
-			t.Fatal(err)
-		}
+		current, earlier := withDefault(t, name, "tls", "true", "false")
 		for want, values := range map[string][]map[string]string{
-			"true":  {nil, keepPlainHTTP(current, nil), keepPlainHTTP(earlier, map[string]string{"tls": "true"})},
-			"false": {keepPlainHTTP(earlier, nil)},
+			"true":  {nil, keepEarlierDefaults(current, nil), keepEarlierDefaults(earlier, map[string]string{"tls": "true"})},
+			"false": {keepEarlierDefaults(earlier, nil)},
 		} {
 			for _, stored := range values {
 				if r, err := current.Describe(pack.Input{Stored: stored}); err != nil || r.Effective["tls"] != want {
