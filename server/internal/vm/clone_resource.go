@@ -87,7 +87,7 @@ func (c creation) seedOf(view *state.View, o *origin) (_ definition, warnings []
 	return definition{nil, spec, resolved}, append(warnings, more...), nil
 }
 
-// seedDisks gives the definition of the new VM the disks of its origin that are available.
+// seedDisks sets the source of each disk of the new VM, and drops the disks that it cannot have.
 func (c creation) seedDisks(view *state.View, o *origin, from, to definition) (warnings []string, _ error) {
 	spec, resolved := to.spec, to.resolved
 	resolved.Disks = nil
