@@ -91,9 +91,7 @@ func startThree(t *testing.T) *imageCluster {
 	var ended []chan error
 	gossip := ""
 	for i := range 3 {
-		g := listen(t)
-		address := g.Addr().String()
-		_ = g.Close()
+		address := gossipAddress(t)
 		if gossip == "" {
 			gossip = address
 		}

@@ -59,7 +59,7 @@ func (h *serverHost) config() Config {
 	t := h.t
 	cfg := Config{GRPCListener: listen(t), HTTPListener: listen(t), Keys: orPanic(pki.LoadServerKeys(h.keysFile())), Auth: api.AuthConfig{Mode: h.mode}}
 	cfg.Consensus = consensus.Config{
-		Name: h.name, Cluster: "test", DataDir: h.dataDir(), Listener: listen(t), GossipBind: "127.0.0.1:0",
+		Name: h.name, Cluster: "test", DataDir: h.dataDir(), Listener: listen(t), GossipBind: gossipAddress(t),
 		GRPCAddress: cfg.GRPCListener.Addr().String(), Join: h.join, Timing: consensus.Timing{Heartbeat: time.Second, DeadGrace: time.Hour},
 	}
 	if h.join == nil {

@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"github.com/go-ldap/ldap/v3"
+
+	"github.com/berthd/berth/internal/lib/freeport"
 )
 
 // The tree, and the account that may search it but cannot read passwords.
@@ -110,13 +112,8 @@ func (s *Server) write(name string, data []byte) {
 }
 
 func (s *Server) freeURLs() (implicit, startTLS string) {
-	var addresses [2]string
-	for i := range addresses {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		s.must(err)
-		defer l.Close()
-		addresses[i] = l.Addr().String()
-	}
+	addresses, err := freeport.Addresses(2)
+	s.must(err)
 	return "ldaps://" + addresses[0], "ldap://" + addresses[1]
 }
 

@@ -1,7 +1,6 @@
 package announce
 
 import (
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -9,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/vishvananda/netlink"
 
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/testkit/netnstest"
@@ -25,14 +26,22 @@ func listen(t *testing.T, address string) {
 
 func reaches(address string, timeout time.Duration) bool {
 	c, err := net.DialTimeout("tcp", address, timeout)
-	for try := 0; errors.Is(err, syscall.ENETUNREACH) && try < 1000; try++ { // the kernel adds an IPv6 address's route later
-		time.Sleep(10 * time.Millisecond)
-		c, err = net.DialTimeout("tcp", address, timeout)
-	}
 	if err == nil {
 		c.Close()
 	}
 	return err == nil
+}
+
+// awaitLocalRoute waits until an address is local. The kernel adds an IPv6 address's route
+// asynchronously, and until then sends its packets to the uplink.
+func awaitLocalRoute(t *testing.T, address string) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		if routes, err := netlink.RouteGet(net.ParseIP(address)); err == nil && routes[0].Type == syscall.RTN_LOCAL {
+			return
+		}
+	}
+	t.Fatalf("%s has no local route", address)
 }
 
 func TestAddressHidesTheNodesListeners(t *testing.T) {
@@ -46,6 +55,7 @@ func TestAddressHidesTheNodesListeners(t *testing.T) {
 		if _, err := a.ensure(controller.Key{Name: address}, record{Address: netip.MustParseAddr(address), Interface: "lo"}); err != nil {
 			t.Fatal(err)
 		}
+		awaitLocalRoute(t, address)
 		listen(t, net.JoinHostPort(address, "80"))
 		if !reaches(net.JoinHostPort(address, "80"), time.Minute) || !reaches("127.0.0.1:22", time.Minute) {
 			t.Errorf("%s: the load balancer or the node's service is not reached at its own address", address)
