@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/tidwall/btree/v2"
+	"github.com/berthd/berth/internal/lib/ordered"
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -27,8 +27,8 @@ type allocTable struct {
 	jobSlots  slotLists // by job number
 	nodeSlots slotLists // by node number
 	used      uint32    // slots 0 to used-1 have been in use
-	jobNames  *btree.Table[*allocJob]
-	nodeIDs   *btree.Table[*allocNode]
+	jobNames  ordered.Table[*allocJob]
+	nodeIDs   ordered.Table[*allocNode]
 
 	w *allocWriter // nil in a view
 }
@@ -69,10 +69,10 @@ type cohortKey struct {
 
 func newAllocTable() allocTable {
 	return allocTable{
-		jobNames: newTree(func(a, b *allocJob) int {
+		jobNames: ordered.New(func(a, b *allocJob) int {
 			return cmp.Or(cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name))
 		}),
-		nodeIDs: newTree(func(a, b *allocNode) int { return cmp.Compare(a.id, b.id) }),
+		nodeIDs: ordered.New(func(a, b *allocNode) int { return cmp.Compare(a.id, b.id) }),
 		w:       &allocWriter{jobByName: map[[2]string]*allocJob{}, nodeByID: map[string]*allocNode{}},
 	}
 }

@@ -3,7 +3,7 @@ package state
 import (
 	"iter"
 
-	"github.com/tidwall/btree/v2"
+	"github.com/berthd/berth/internal/lib/ordered"
 )
 
 // indexOps creates and copies the tree behind one index.
@@ -29,10 +29,10 @@ type index[T any] int
 
 // newIndex declares an index. Call it only to initialize a package-level variable.
 func newIndex[T any](compare func(a, b T) int) index[T] {
-	return index[T](declareIndex(func() *btree.Table[T] { return newTree(compare) }, (*btree.Table[T]).Clone))
+	return index[T](declareIndex(func() ordered.Table[T] { return ordered.New(compare) }, ordered.Table[T].Clone))
 }
 
-func (x index[T]) in(t *tables) *btree.Table[T] { return t.indexes[x].(*btree.Table[T]) }
+func (x index[T]) in(t *tables) ordered.Table[T] { return t.indexes[x].(ordered.Table[T]) }
 
 func (x index[T]) all(t *tables) iter.Seq[T] { return x.in(t).All() }
 

@@ -4,8 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/tidwall/btree/v2"
-
+	"github.com/berthd/berth/internal/lib/ordered"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -57,13 +56,8 @@ func (tx *Tx) RecordRestore() {
 // ClusterID returns the cluster's permanent ID. It is empty until the first election.
 func (t *tables) ClusterID() string { return t.clusterID }
 
-// newTree returns an empty tree. The Store's lock guards the live tree, and copies are read-only.
-func newTree[T any](compare func(a, b T) int) *btree.Table[T] {
-	return btree.NewTableOptions(btree.TableOptions[T]{Compare: compare})
-}
-
 // from iterates in order from pivot, for as long as within returns true.
-func from[T any](tree *btree.Table[T], pivot T, within func(T) bool) iter.Seq[T] {
+func from[T any](tree ordered.Table[T], pivot T, within func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		tree.Ascend(pivot)(func(item T) bool {
 			return (within == nil || within(item)) && yield(item)

@@ -5,13 +5,13 @@ import (
 	"encoding/binary"
 	"iter"
 
-	"github.com/tidwall/btree/v2"
+	"github.com/berthd/berth/internal/lib/ordered"
 )
 
 // tree is an ordered index by group and ID, or by ID alone. Each entry stores the prefix of its
 // key as integers, so searches rarely dereference items, which are scattered in memory.
 type tree[T any] struct {
-	entries *btree.Table[entry[T]]
+	entries ordered.Table[entry[T]]
 	group   func(T) (string, string) // returns the group; nil if ungrouped
 	id      func(T) string
 }
@@ -24,7 +24,7 @@ type entry[T any] struct {
 
 func newIDTree[T any](id func(T) string, group func(T) (string, string)) *tree[T] {
 	t := &tree[T]{group: group, id: id}
-	t.entries = btree.NewTableOptions(btree.TableOptions[entry[T]]{Compare: t.compare})
+	t.entries = ordered.NewInline(t.compare)
 	return t
 }
 

@@ -5,9 +5,8 @@ import (
 	"maps"
 	"math"
 
-	"github.com/tidwall/btree/v2"
-
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/ordered"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/owned"
@@ -18,7 +17,7 @@ import (
 type Tracker struct {
 	revision uint64
 	jobs     map[controller.Key]*Progress
-	byState  map[string]*btree.Table[*Progress]
+	byState  map[string]ordered.Table[*Progress]
 	polled   map[controller.Key]bool
 }
 
@@ -39,7 +38,7 @@ func (t *Tracker) refresh(store *state.Store, inspect func(*state.View, *berthv1
 			t.set(key, inspect(view, view.Job(key.Namespace, key.Name)))
 		}
 	} else {
-		*t = Tracker{jobs: map[controller.Key]*Progress{}, byState: map[string]*btree.Table[*Progress]{}, polled: map[controller.Key]bool{}}
+		*t = Tracker{jobs: map[controller.Key]*Progress{}, byState: map[string]ordered.Table[*Progress]{}, polled: map[controller.Key]bool{}}
 		for job := range view.JobsFrom("", "") {
 			t.set(keyOf(job), inspect(view, job))
 		}
@@ -64,11 +63,11 @@ func (t *Tracker) set(key controller.Key, p *Progress) {
 }
 
 // in returns the jobs in a state, by rank, namespace and name.
-func (t *Tracker) in(state string) *btree.Table[*Progress] {
+func (t *Tracker) in(state string) ordered.Table[*Progress] {
 	if t.byState[state] == nil {
-		t.byState[state] = btree.NewTableOptions(btree.TableOptions[*Progress]{Compare: func(a, b *Progress) int {
+		t.byState[state] = ordered.New(func(a, b *Progress) int {
 			return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.Job.GetNamespace(), b.Job.GetNamespace()), cmp.Compare(a.Job.GetName(), b.Job.GetName()))
-		}})
+		})
 	}
 	return t.byState[state]
 }
