@@ -126,7 +126,7 @@ func record(status *berthv1.SidecarStatus, t *Tracker) {
 	count := func(state string) uint32 { return uint32(t.in(state).Len()) }
 	status.Current, status.Queued, status.Blocked = count(workloadkind.SidecarCurrent), count(workloadkind.SidecarQueued), count(workloadkind.SidecarBlocked)
 	status.Updating, status.Progress = count(workloadkind.SidecarUpdating)+count(workloadkind.SidecarFailed), fmt.Sprintf("%d/%d", status.GetCurrent(), len(t.jobs))
-	if p, ok := t.in(workloadkind.SidecarFailed).Front(); ok {
+	for _, p := range t.first(workloadkind.SidecarFailed, 1) {
 		status.Failure = cmp.Or(status.GetFailure(), fmt.Sprintf("job %s/%s: %s", p.Job.GetNamespace(), p.Job.GetName(), shorten(p.Reason)))
 	}
 	for _, state := range []string{workloadkind.SidecarFailed, workloadkind.SidecarUpdating, workloadkind.SidecarBlocked} {
