@@ -3,6 +3,7 @@ package declare
 import (
 	"bytes"
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/berthd/berth/command/internal/cli"
@@ -12,7 +13,7 @@ import (
 )
 
 func TestNounListsNameKinds(t *testing.T) {
-	for name := range nounLists {
+	for _, name := range slices.Concat(cli.SortedKeys(nounLists), cli.SortedKeys(nouns)) {
 		if kind, err := apply.New(nil).Kind(name); err != nil || kind.Name != name {
 			t.Errorf("%q is not the name of a kind: %v", name, err)
 		}

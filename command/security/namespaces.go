@@ -37,49 +37,6 @@ func namespaceList(a *cli.App) *cobra.Command {
 	}, NamespaceTable.Printer(a))
 }
 
-func namespaceStatus(a *cli.App) *cobra.Command {
-	cmd := a.Remote("status NAME", "Show a namespace and its quota usage", "", func(ctx context.Context, c *client.Client, args []string) error {
-		n, err := c.Namespaces.GetNamespace(ctx, &berthv1.GetNamespaceRequest{Name: args[0]})
-		if err != nil {
-			return err
-		}
-		if a.Structured() {
-			return a.Show(n, nil)
-		}
-		a.Printf("%s", a.Paint(ui.Bold, n.GetName()))
-		if n.GetDescription() != "" {
-			a.Printf("  %s", ui.OneLine(n.GetDescription()))
-		}
-		a.Printf("\n")
-		for _, k := range cli.SortedKeys(n.GetMeta()) {
-			a.Printf("meta %s = %s\n", k, ui.OneLine(n.GetMeta()[k]))
-		}
-		if d := n.GetAllowedDrivers(); len(d) > 0 {
-			a.Printf("drivers %s\n", strings.Join(d, " "))
-		}
-		if n.GetWeight() > 1 {
-			a.Printf("weight %d\n", n.GetWeight())
-		}
-		if n.GetQuota() == nil && n.GetDefaultQuota() != nil {
-			a.Printf("has the default quota, from the limit max_share_percent\n")
-		} else if percent := n.GetDefaultQuota().GetSharePercent(); percent > 0 {
-			a.Printf("has %d%% of each resource that its quota omits, from the limit max_share_percent\n", percent)
-		}
-		if n.GetBorrow() {
-			a.Printf("may borrow idle quota\n")
-		}
-		usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: n.GetName()})
-		if err != nil {
-			return err
-		}
-		a.Printf("\n")
-		printQuota(a, usage)
-		return nil
-	})
-	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return a.WithOutput(cmd)
-}
-
 func namespaceApply(a *cli.App) *cobra.Command {
 	var f namespaceFlags
 	var cmd *cobra.Command

@@ -1,9 +1,7 @@
 package security
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -13,7 +11,6 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
-	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -111,38 +108,6 @@ func projectList(a *cli.App) *cobra.Command {
 			return []any{map[bool]string{true: "*"}[n.GetName() == a.SelectedNamespace()], n.GetName(), len(n.GetMembers()), n.GetDescription()}
 		},
 	}.Printer(a))
-}
-
-func projectStatus(a *cli.App) *cobra.Command {
-	cmd := a.Remote("status [NAME]", "Show a project's quota and use, and the defaults of its workloads", "", func(ctx context.Context, c *client.Client, args []string) error {
-		name := cmp.Or(strings.Join(args, ""), a.SelectedNamespace())
-		usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: name})
-		if err != nil {
-			return err
-		}
-		if a.Structured() {
-			return a.Show(usage, nil)
-		}
-		kind := workloadkind.WorkloadDefaults
-		r, err := c.Resources.GetResource(ctx, &berthv1.GetResourceRequest{Kind: kind.Name, Namespace: name, Name: kind.FixedName})
-		if err != nil && !problem.Is(err, problem.NotFound) {
-			return err
-		}
-		network, backup := "none; workloads use the nodes' bridges", "none"
-		if d := kind.Spec(r); d.GetNetwork() != "" {
-			network = d.GetNetwork() + ", with the security groups: " + cmp.Or(strings.Join(d.GetSecurityGroups(), ", "), "none")
-		}
-		if b := usage.GetBackup(); b.GetSchedule() != "" {
-			backup = fmt.Sprintf("%s (UTC), to target %s, for all VMs and volumes without a backup block", ui.OneLine(b.GetSchedule()), b.GetTarget())
-		} else if b != nil {
-			backup = "none (opted out)"
-		}
-		a.Printf("%s\nNetwork  %s\nBackups  %s\n\n", a.Paint(ui.Bold, name), network, backup)
-		printQuota(a, usage)
-		return nil
-	})
-	cmd.ValidArgsFunction = a.CompleteNamespaces
-	return a.WithOutput(cmd)
 }
 
 func projectUse(a *cli.App) *cobra.Command {

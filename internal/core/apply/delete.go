@@ -80,6 +80,12 @@ func (d *Deleter) Wait(ctx context.Context) error {
 	return ctx.Err()
 }
 
+// WaitForUsers is like Wait, and also waits for the users of a resource that an earlier command has deleted.
+func (d *Deleter) WaitForUsers(ctx context.Context, o *Object) error {
+	d.addLeavingUsers(ctx, o)
+	return d.Wait(ctx)
+}
+
 // getAfterCleanup returns a change's object. With OnWait, a deleted resource first gets time to release its name.
 func (c *Cluster) getAfterCleanup(ctx context.Context, change *Change) (*Object, error) {
 	live, err := change.kind.get(ctx, change.ID)
