@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -61,7 +62,7 @@ func (a *Agent) watchNetwork(ctx context.Context) {
 		if repaired > 0 {
 			a.log.Warn("restored firewall rules that another program had changed", "rules", repaired)
 		}
-		return err
+		return errors.Join(err, a.network.RepairHostBridges(a.runner.HasVMs()))
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 )
@@ -35,21 +36,28 @@ func hostBridgesOfVMs(own string) (names []string, err error) {
 	return names, err
 }
 
-// syncHostBridges lets frames cross the operator's bridges that have VMs, on a host with Docker's rules.
-func (h *Hook) syncHostBridges() error {
+// RepairHostBridges lets frames cross the operator's bridges that have VMs, on a host with Docker's rules. Call it
+// every few seconds. Unless the node has VMs, it only removes earlier rules, because listing the links is expensive.
+func (h *Hook) RepairHostBridges(hasVMs bool) error {
+	bridges := sync.OnceValues(func() ([]string, error) { return hostBridgesOfVMs(h.bridge.Name) })
 	for _, f := range []firewall{firewall4, firewall6} {
-		if err := f.syncHostBridges(h.bridge.Name); err != nil {
+		if err := f.syncHostBridges(hasVMs, bridges); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (f firewall) syncHostBridges(own string) error {
+func (f firewall) syncHostBridges(hasVMs bool, bridges func() ([]string, error)) error {
 	marker := hostBridgesMarker + "." + string(f)
+	_, err := os.Stat(marker)
+	marked := !os.IsNotExist(err)
+	if !hasVMs && !marked {
+		return nil
+	}
 	var want []rule
 	if filtered, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-" + string(f)); strings.TrimSpace(string(filtered)) == "1" {
-		names, err := hostBridgesOfVMs(own)
+		names, err := bridges()
 		if err != nil {
 			return err
 		}
@@ -66,7 +74,7 @@ func (f firewall) syncHostBridges(own string) error {
 		if err := os.WriteFile(marker, nil, 0o600); err != nil {
 			return err
 		}
-	} else if _, err := os.Stat(marker); os.IsNotExist(err) {
+	} else if !marked {
 		return nil
 	}
 	if _, err := f.sync(hostBridgesOwner, want); err != nil || len(want) > 0 {

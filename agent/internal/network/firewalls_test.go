@@ -184,7 +184,7 @@ func TestBesideDockersRules(t *testing.T) {
 		works()
 		h.want(h.get("/run/netns/guest", "198.51.100.2:443"), "198.51.100.1")
 		h.sh("ip link delete bt0")
-		h.repair()
+		h.check(h.hook.RepairHostBridges(false))
 		h.want(h.sh("iptables-save | grep -c br0 || true"), "0")
 	})
 }

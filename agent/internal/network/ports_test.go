@@ -23,6 +23,7 @@ func (h *host) repair() int {
 	h.Helper()
 	n, err := h.hook.Repair(h.node.GetAddress())
 	h.check(err)
+	h.check(h.hook.RepairHostBridges(true))
 	return n
 }
 

@@ -105,7 +105,7 @@ func (h *Hook) unpublish(id string) {
 
 // Repair restores the firewall rules that another program has removed, and adapts the mappings to
 // the node's address. It returns the number of rules that it had to restore or remove. Call it
-// every few seconds. It runs no program on a node without bridged VMs and bridge or CNI allocations.
+// every few seconds. It runs no program on a node without bridge or CNI allocations.
 func (h *Hook) Repair(nodeAddress string) (repaired int, errs error) {
 	bridges, rulesets := map[string]*bridge{}, map[firewall]ruleset{}
 	for _, stored := range h.published.Range {
@@ -135,7 +135,7 @@ func (h *Hook) Repair(nodeAddress string) (repaired int, errs error) {
 			return errors.Join(macsErr, rulesErr, zoneErr)
 		}))
 	}
-	return repaired, errors.Join(errs, h.syncHostBridges())
+	return repaired, errs
 }
 
 // followAddress moves the mappings when the node's address changes to or from loopback. They stay

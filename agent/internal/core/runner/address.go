@@ -51,3 +51,8 @@ func (s *spec) ports() []*berthv1.PortGrant {
 	}
 	return ports
 }
+
+// HasVMs reports whether any allocation on the node has a VM, in any state.
+func (m *Manager) HasVMs() bool {
+	return slices.ContainsFunc(m.allAllocs(), func(a *alloc) bool { return slices.ContainsFunc(a.tasks, (*task).isVM) })
+}
