@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
+	"github.com/berthd/berth/internal/testkit/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
 	"github.com/berthd/berth/server/consensustest"
@@ -59,6 +60,10 @@ type agentHost struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 }
+
+// quickCommit replaces the default of Timing.Commit in make test. An idle leader contacts each follower that often,
+// which takes a quarter of these tests' CPU time at the default. The full tier keeps the default.
+const quickCommit = 40 * time.Millisecond
 
 func logger() *slog.Logger {
 	if os.Getenv("BERTH_TEST_LOG") == "" {
@@ -126,6 +131,7 @@ func (s *serverHost) start() {
 			GRPCAddress: s.name, HTTPAddress: s.name + "-http", Stores: s.stores,
 			Transport:   s.c.net.Transport(s.name, raft.ServerAddress(fmt.Sprintf("%s.%d", s.name, s.starts))),
 			StartGossip: s.c.net.StartGossip,
+			Timing:      server.ConsensusTiming{Commit: suite.Size(quickCommit, 0)},
 		},
 	}
 	for _, other := range s.c.servers {
