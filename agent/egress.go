@@ -14,6 +14,9 @@ func (a *Agent) EgressRules() egress.Rules {
 
 // subnetsOf returns the sorted subnets of some of the host's addresses.
 func subnetsOf(addresses []string) (subnets []string) {
+	if len(addresses) == 0 {
+		return nil
+	}
 	local, _ := egress.LocalNetworks() // after an error, the next scan repairs the list
 	for _, network := range local {
 		if slices.Contains(addresses, network.Addr().String()) {
