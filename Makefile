@@ -271,9 +271,10 @@ portable: ## Check that the client compiles for macOS and Windows
 	GOOS=darwin GOARCH=arm64 $(GO) build ./command
 	GOOS=windows GOARCH=amd64 $(GO) build ./command
 
+# Fewer garbage collections save a tenth of the CPU time of the linker and the tests. The limit is for each process.
 .PHONY: unit
 unit: testsum needs
-	@$(TESTSUM) -- $(TESTFLAGS) $$($(PACKAGES))
+	@GOGC=400 GOMEMLIMIT=2GiB $(TESTSUM) -- $(TESTFLAGS) $$($(PACKAGES))
 
 # RACE are the concurrent packages outside the CLI, which run again under the race detector with fewer rounds (-short).
 # PURE are those among them that start no goroutines. make race RACE=drivers runs one tree.
