@@ -38,6 +38,22 @@ type VolumeSnapshotter interface {
 	SnapshotParts(ctx context.Context, id string) (map[string]SnapshotPart, error)
 }
 
+// VolumeResumer is an optional extension of a VolumeSnapshotter that supports SnapshotVolumes.MemoryFile.
+type VolumeResumer interface {
+	// ResumeWith is like RevertWith, but a VM that is not stopped continues from the memory in the file. It changes
+	// nothing if the VM's hardware, without the removed devices, differs from that of the memory.
+	ResumeWith(ctx context.Context, id, name, memoryFile string, ownDisks bool, removed Devices, commit *Commit, replace func() error) error
+}
+
+// Qcow2User is an optional extension of a VolumeUser, for volumes whose Blockdev is a qcow2 image. The methods wait while
+// the VM's disks are being copied. They do nothing if the VM has no process, because the caller can then change the image.
+type Qcow2User interface {
+	// SnapshotVolume takes an internal snapshot, unless the image has the tag. It freezes the guest as Quiesce does.
+	SnapshotVolume(ctx context.Context, id string, v Volume, tag string) error
+	// DeleteVolumeSnapshot deletes an internal snapshot, if the image has the tag.
+	DeleteVolumeSnapshot(ctx context.Context, id string, v Volume, tag string) error
+}
+
 // Devices names some of a VM's disks and network interfaces.
 type Devices struct{ Disks, NICs []string }
 
@@ -55,6 +71,11 @@ type SnapshotVolumes struct {
 	ID string
 	// Copies are empty files for the volumes of the same Name. A running VM fills them before it pauses.
 	Copies []Volume
+	// Qcow2 names the volumes in which the VM takes the internal snapshot Tag, before it calls Take.
+	Qcow2 []string
+	Tag   string
+	// MemoryFile, unless empty, is an empty file to which the VM also saves its memory.
+	MemoryFile string
 	// Take snapshots the volumes while the VM does no I/O. copied reports whether Copies equal their volumes.
 	Take func(copied bool) error
 }

@@ -60,6 +60,9 @@ func liveVolumes(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) (dis
 			return nil, problem.New(problem.Conflict, "", "volume %q is being moved or detached", v.Name).WithRemedy("try again when that has finished")
 		}
 		nodes[i].name, nodes[i].volume = v.Disk, v
+		if v.Base != "" {
+			nodes[i].used = min(nodes[i].used+usedBytes(v.Base), nodes[i].size)
+		}
 		disks = append(disks, nodes[i])
 	}
 	return disks, nil

@@ -32,6 +32,8 @@ type revertRequest struct {
 	name string
 	// ownDisks is set if the VM's own disks are in the snapshot. memory loads its memory, if it has any.
 	ownDisks, memory bool
+	// saved, unless nil, is memory that the volumes hold.
+	saved *savedMemory
 	// replaceVolumes, unless nil, reverts the volumes while the VM has no process.
 	replaceVolumes func() error
 	commit         *drivers.Commit
@@ -73,17 +75,25 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 		}
 		index.Revert, index.RevertDisks = e.Name, snapshot.Names(disks) // saved only by a restart
 	}
+	if req.saved != nil && !t.stopped() {
+		if err := t.checkResumable(ctx, r.Machine, &req.saved.Entry, req.removed); err != nil {
+			return err
+		}
+	}
 	if err := dropAllMarks(ctx, mon); err != nil {
 		return asProblem(ctx, err)
 	}
 	replaceVolumes := t.commitThen(index, req.commit, req.replaceVolumes)
-	restart := func(memory *snapshot.Entry) error {
+	restart := func(memory *savedMemory) error {
 		return t.restartFrom(ctx, index, "restarted from snapshot "+name, req.removed, replaceVolumes, memory)
 	}
-	if t.stopped() {
+	switch {
+	case t.stopped():
 		closeDisks()
 		return t.revertStopped(ctx, index, "reverted to snapshot "+name, replaceVolumes)
-	} else if !req.memory || !e.Memory {
+	case req.saved != nil:
+		return t.restartFrom(ctx, index, "reverted to snapshot "+name, req.removed, replaceVolumes, req.saved)
+	case !req.memory || !e.Memory:
 		return restart(nil)
 	}
 	return t.resumeFrom(ctx, e, disks, restart)
@@ -91,8 +101,8 @@ func (d *Driver) revert(ctx context.Context, id string, req *revertRequest) erro
 
 // resumeFrom loads a snapshot's memory into a new QEMU, because a running one cannot change its machine type or
 // its generation ID. restart is a call of restartFrom.
-func (t *task) resumeFrom(ctx context.Context, e *snapshot.Entry, disks []snapshot.Disk, restart func(memory *snapshot.Entry) error) error {
-	if err := restart(e); err != nil {
+func (t *task) resumeFrom(ctx context.Context, e *snapshot.Entry, disks []snapshot.Disk, restart func(*savedMemory) error) error {
+	if err := restart(&savedMemory{Entry: *e}); err != nil {
 		return err
 	}
 	r, err := t.update(func(r *record) { r.Paused = false }) // after a crash, the supervisor starts the vCPUs
@@ -132,14 +142,32 @@ func (t *task) revertedBy(ctx context.Context, mon *qmp.Monitor, m *machine.Mach
 	if err := snapshot.CheckComplete(ctx, mon, disks, qcow2Disks(m, true), e); err != nil {
 		return nil, asProblem(ctx, err)
 	}
-	if e.Type != "" && !t.stopped() && (resumes || t.config.GetMachineVersion() == "") && t.d.host.get(ctx).CheckType(e.Type) != nil {
-		return nil, problem.New(problem.Conflict, "name", "the node's QEMU lacks the snapshot's machine type %s", e.Type).
-			WithRemedy("revert on a node that has it, or set machine_version and boot from the snapshot's disks with -disks-only")
-	}
 	if resumes {
-		err = checkSameHardware(m, e)
+		err = t.checkResumable(ctx, m, e, req.removed)
+	} else if !t.stopped() && t.config.GetMachineVersion() == "" {
+		err = t.checkMachineType(ctx, e)
 	}
 	return disks, err
+}
+
+func (t *task) checkMachineType(ctx context.Context, e *snapshot.Entry) error {
+	if e.Type != "" && t.d.host.get(ctx).CheckType(e.Type) != nil {
+		return problem.New(problem.Conflict, "name", "the node's QEMU lacks the snapshot's machine type %s", e.Type).
+			WithRemedy("revert on a node that has it, or set machine_version and boot from the snapshot's disks with -disks-only")
+	}
+	return nil
+}
+
+// checkResumable refuses memory that the VM cannot load once it has lost the removed devices.
+func (t *task) checkResumable(ctx context.Context, m *machine.Machine, e *snapshot.Entry, removed drivers.Devices) error {
+	after := *m
+	after.Parts = slices.DeleteFunc(slices.Clone(m.Parts), func(p machine.Part) bool { return isRemoved(&p, removed) })
+	return cmp.Or(t.checkMachineType(ctx, e), checkSameHardware(&after, e))
+}
+
+func isRemoved(p *machine.Part, removed drivers.Devices) bool {
+	return slices.ContainsFunc(removed.Disks, func(name string) bool { return p.ID == machine.DiskID(name) }) ||
+		slices.ContainsFunc(removed.NICs, func(name string) bool { return p.ID == machine.NicID(name) })
 }
 
 // revertStopped is like restartFrom for a stopped VM, whose disks are not open.
@@ -209,8 +237,9 @@ func growLive(ctx context.Context, mon *qmp.Monitor, m *machine.Machine) error {
 
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
 // start restores those disks first. It calls replaceVolumes, unless that is nil, while the VM has no process.
-// If memory is not nil, the VM stays paused, ready to load that snapshot's memory. The caller holds the operation lock.
-func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, removed drivers.Devices, replaceVolumes func() error, memory *snapshot.Entry) error {
+// If memory is not nil, the VM continues from its stream, or else stays paused, ready to load it from the disks. The
+// caller holds the operation lock.
+func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event string, removed drivers.Devices, replaceVolumes func() error, memory *savedMemory) error {
 	r, err := t.started()
 	if err == nil {
 		err = t.renewGeneration()
@@ -234,26 +263,35 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 		return err
 	}
 	for _, p := range slices.Clone(r.Machine.Parts) {
-		if slices.ContainsFunc(removed.Disks, func(name string) bool { return p.ID == machine.DiskID(name) }) ||
-			slices.ContainsFunc(removed.NICs, func(name string) bool { return p.ID == machine.NicID(name) }) {
+		if isRemoved(&p, removed) {
 			r.Machine.Take(&machine.Step{Do: machine.Unplug, Part: p})
 		}
 	}
-	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, memory != nil, ""
-	p, err := t.d.launch(ctx, t.latest, r.Config, r, nil)
+	var p *process
+	paused := memory != nil && memory.stream == nil
+	if r.resetForLaunch(paused); memory == nil || paused {
+		p, err = t.d.launch(ctx, t.latest, r.Config, r, nil)
+	} else {
+		p, err = t.launchFrom(ctx, r, memory.stream)
+	}
 	t.supervise(p)
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	if t.reportHardware(r); memory == nil {
+	if t.reportHardware(r); !paused {
 		t.watchers.setState(stateRunning, event)
 	}
 	return nil
 }
 
+// resetForLaunch clears what a record holds about a QEMU that has exited.
+func (r *record) resetForLaunch(paused bool) {
+	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, paused, ""
+}
+
 // replaceDisks applies the pending restore to a VM whose QEMU has exited, and updates r for the
 // next launch. memory is as in restartFrom. The caller holds the lease.
-func (t *task) replaceDisks(ctx context.Context, r *record, memory *snapshot.Entry) error {
+func (t *task) replaceDisks(ctx context.Context, r *record, memory *savedMemory) error {
 	bootedAs := func() (id string, firmware string, err error) {
 		origin, err := identityOf(t.spec)
 		if err != nil {

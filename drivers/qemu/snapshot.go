@@ -142,15 +142,18 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 	return &s, nil
 }
 
+func errNoMemory() error {
+	return problem.New(problem.Conflict, "memory", "a stopped VM has no memory to save").WithRemedy("take the snapshot without memory")
+}
+
 // checkMemorySnapshot refuses a snapshot with memory of a VM that cannot have one.
 func (t *task) checkMemorySnapshot(ctx context.Context, r *record) error {
-	const remedy = "take the snapshot without memory"
 	if t.stopped() {
-		return problem.New(problem.Conflict, "memory", "a stopped VM has no memory to save").WithRemedy(remedy)
+		return errNoMemory()
 	}
 	// The saved page cache would not match a volume that has changed since.
 	if i := slices.IndexFunc(r.Machine.Volumes(), func(v *machine.AttachedVolume) bool { return !v.ReadOnly }); i >= 0 {
-		return problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", r.Machine.Volumes()[i].Name).WithRemedy(remedy)
+		return problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", r.Machine.Volumes()[i].Name).WithRemedy("take the snapshot without memory")
 	}
 	return cmp.Or(t.checkIOThreads(ctx, r), checkStateSavable(r))
 }

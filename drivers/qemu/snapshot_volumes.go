@@ -44,6 +44,11 @@ func (d *Driver) SnapshotWith(ctx context.Context, id string, req *drivers.Snaps
 	if err != nil {
 		return false, err
 	}
+	if with.MemoryFile != "" {
+		if err := t.checkMemorySavable(ctx, mon, r, with.MemoryFile); err != nil {
+			return false, err
+		}
+	}
 	if slices.ContainsFunc(r.Machine.Disks(), func(d machine.AttachedDisk) bool { return !d.ReadOnly }) {
 		_, err := t.takeSnapshot(ctx, mon, req, with)
 		return true, err
@@ -93,10 +98,16 @@ func (t *task) atOneInstant(ctx context.Context, mon *qmp.Monitor, consistent bo
 				if err == nil {
 					err = saveOwn()
 				}
-				if err != nil {
+				if err == nil {
+					err = t.snapshotImages(ctx, mon, with)
+				}
+				if err == nil {
+					err = with.Take(!t.stopped())
+				}
+				if err != nil || with.MemoryFile == "" {
 					return err
 				}
-				return with.Take(!t.stopped())
+				return t.saveMemory(ctx, mon, with.MemoryFile)
 			})
 		}
 	}
@@ -120,17 +131,16 @@ func (t *task) fillSnapshotCopies(ctx context.Context, mon *qmp.Monitor, copies 
 	if err != nil {
 		return nil, err
 	}
-	volumes := r.Machine.Volumes()
 	for _, to := range copies {
-		i := slices.IndexFunc(volumes, func(v *machine.AttachedVolume) bool { return v.Name == to.Name })
-		if i < 0 {
-			return nil, problem.New(problem.Conflict, "", "the VM has not attached volume %q yet", to.Name).WithRemedy("see the allocation's events")
+		from, err := attachedVolume(r.Machine, to.Name)
+		if err != nil {
+			return nil, err
 		}
 		target := machineVolume(&to)
-		target.ID, target.Thick = snapshotCopy(volumes[i]).ID, false
-		backend, err := machine.VolumeBackend(&berthv1.QemuDisk{Name: volumes[i].Disk, Cache: "none", Discard: proto.Bool(true)}, target, isBuffered(target))
+		target.ID, target.Thick = snapshotCopy(from).ID, false
+		backend, err := machine.VolumeBackend(&berthv1.QemuDisk{Name: from.Disk, Cache: "none", Discard: proto.Bool(true)}, target, isBuffered(target))
 		if err == nil {
-			err = startMirror(ctx, mon, volumes[i], backend)
+			err = startMirror(ctx, mon, from, backend)
 		}
 		if err != nil {
 			return nil, err

@@ -77,14 +77,7 @@ func (t *task) saveState(ctx context.Context, mon *qmp.Monitor) error {
 	if err := mon.Stop(ctx); err != nil {
 		return err
 	}
-	if err := mon.RunWithFile(ctx, "getfd", map[string]string{"fdname": "suspend"}, f, nil); err != nil {
-		return err
-	}
-	// Lift the bandwidth limit: the target is a local disk.
-	if err := mon.Run(ctx, "migrate-set-parameters", map[string]int64{"max-bandwidth": 1 << 40}, nil); err != nil {
-		return err
-	}
-	if err := mon.Run(ctx, "migrate", map[string]string{"uri": "fd:suspend"}, nil); err != nil {
+	if err := migrateToFile(ctx, mon, f); err != nil {
 		return err
 	}
 	if err := migration.Wait(ctx, mon, "saving the VM's memory"); err != nil {
@@ -100,6 +93,21 @@ func (t *task) saveState(ctx context.Context, mon *qmp.Monitor) error {
 		return unavailable("saving the VM's memory", err)
 	}
 	return nil
+}
+
+// memoryFD is QEMU's name for the file of migrateToFile.
+const memoryFD = "memory"
+
+// migrateToFile makes QEMU begin to write the VM's memory and device state to f.
+func migrateToFile(ctx context.Context, mon *qmp.Monitor, f *os.File) error {
+	if err := mon.RunWithFile(ctx, "getfd", map[string]string{"fdname": memoryFD}, f, nil); err != nil {
+		return err
+	}
+	// Lift the bandwidth limit: the VM is paused until the file is complete.
+	if err := mon.Run(ctx, "migrate-set-parameters", map[string]int64{"max-bandwidth": 1 << 40}, nil); err != nil {
+		return err
+	}
+	return mon.Run(ctx, "migrate", map[string]string{"uri": "fd:" + memoryFD}, nil)
 }
 
 // abortSuspend rolls back a failed suspend.

@@ -123,19 +123,26 @@ func (d *Driver) Quiesce(ctx context.Context, id string, pause bool, do func() e
 	if err != nil {
 		return err
 	}
-	called := false
-	run := func() error {
-		called = true
+	return t.frozenIfPossible(ctx, func() error {
 		if !pause {
 			return do()
 		}
 		return whilePaused(ctx, mon, do)
-	}
-	if err = t.whileFrozen(ctx, run); called || ctx.Err() != nil {
+	})
+}
+
+// frozenIfPossible is like whileFrozen, but also calls do if the guest cannot be frozen.
+func (t *task) frozenIfPossible(ctx context.Context, do func() error) error {
+	called := false
+	err := t.whileFrozen(ctx, func() error {
+		called = true
+		return do()
+	})
+	if called || ctx.Err() != nil {
 		return err
 	}
 	t.watchers.emit("the snapshot of a volume is only crash-consistent: " + problem.From(err).Reason)
-	return run()
+	return do()
 }
 
 // whilePaused calls do while the vCPUs are stopped and all writes are flushed.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/berthd/berth/agent"
+	"github.com/berthd/berth/agent/agenttest"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
 	"github.com/berthd/berth/internal/testkit/suite"
@@ -184,6 +185,7 @@ func (a *agentHost) start() {
 	if a.configure != nil {
 		a.configure(&cfg)
 	}
+	agenttest.UseRawDisks(&cfg)
 	proc, err := agent.New(cfg)
 	if err != nil {
 		a.c.t.Fatalf("starting %s: %v", a.name, err)

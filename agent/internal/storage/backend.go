@@ -1,6 +1,6 @@
 // Package storage is the contract between the agent and the backends of storage pools.
 //
-// A backend stores raw block images, or directories for shared volumes, and knows nothing about their content. Package stack adds
+// A backend stores block images, or directories for shared volumes, and knows nothing about their content. Package stack adds
 // encryption, I/O limits and a filesystem, and package manager serves the leader's orders and the
 // volume hook. Package storagetest is the suite that every backend passes.
 //
@@ -49,6 +49,10 @@ type Image struct {
 	// FinalBytes, unless 0, is a size to which Grow must be able to extend a new image.
 	FinalBytes int64 `json:"-"`
 	Thick      bool
+	// AllowQcow2 is set if a new image may be stored as qcow2. It says nothing about an existing one.
+	AllowQcow2 bool `json:"-"`
+	// ReadersOnly is set if VMs of this node may have the image open, but none can write to it.
+	ReadersOnly bool `json:"-"`
 	// Handle is the result of Create.
 	Handle map[string]string
 	// Snapshots are those of which the servers have a handle.
@@ -63,6 +67,12 @@ const TemporarySnapshot = "+read"
 
 // Snapshot identifies a snapshot of an image. The zero value is the image's current content.
 type Snapshot struct{ Name, Handle string }
+
+// TagPrefix and a snapshot's name form its tag in a qcow2 image. The prefix keeps QEMU from treating a name as an ID.
+const TagPrefix = "berth-"
+
+// Tag returns the snapshot's name in a qcow2 image.
+func (s Snapshot) Tag() string { return TagPrefix + s.Name }
 
 // Usage is the size and the allocated space of a pool or an image, in bytes. 0 means unknown.
 type Usage struct{ Bytes, Used int64 }
@@ -96,7 +106,7 @@ type Device struct {
 	// Path is a regular file, a block device or a shared volume's directory. If it is empty, only QEMU can open the image, and
 	// qemu-storage-daemon exports it to the host.
 	Path string
-	// Blockdev holds QEMU's options for the protocol node. Default: derived from Path.
+	// Blockdev holds QEMU's options for the node with the image's content. Default: derived from Path.
 	Blockdev map[string]any
 	// Secrets maps the IDs of the secret objects in Blockdev to files with their raw values. The IDs
 	// must be unique among the disks of a VM.
@@ -152,7 +162,7 @@ type Snapshotter interface {
 	Revert(ctx context.Context, img Image, s Snapshot) error
 }
 
-// Copier is a Snapshotter whose snapshots are copies, so that nothing may write during Snapshot.
+// Copier is a Snapshotter whose snapshots of raw images are copies, so that nothing may write during Snapshot.
 type Copier interface {
 	// BeginCopy returns a file of the image's size that has only its first headerBytes, for the caller to fill.
 	// It returns "" if Snapshot must make the copy, as when that is quick. DeleteSnapshot discards the file.
@@ -161,6 +171,41 @@ type Copier interface {
 	CommitCopy(ctx context.Context, img Image, name string) error
 	// CheckRevert returns an error if the snapshot is missing, or if the pool has no space for Revert.
 	CheckRevert(ctx context.Context, img Image, s Snapshot) error
+}
+
+// Qcow2Store is a Snapshotter that stores some images as qcow2, with their snapshots inside. Only the QEMU that writes
+// to such an image can grow it and change its snapshots. The caller has that QEMU act first, and then calls the
+// backend, which completes what is left. It must not change the snapshots during Attach or Clone, or delete one that
+// is attached.
+type Qcow2Store interface {
+	Snapshotter
+	// HasTag reports whether an image is qcow2, and holds a snapshot.
+	HasTag(ctx context.Context, img Image, s Snapshot) (bool, error)
+	// IsQcow2 reports whether an existing image is qcow2.
+	IsQcow2(ctx context.Context, img Image) (bool, error)
+}
+
+// Overlayer is a Stager whose images can be thin overlays.
+type Overlayer interface {
+	// CreateOverlay is like Create, but the image starts with the content of base, and does not depend on the file
+	// at base.Path afterwards. If it returns errors.ErrUnsupported, the manager copies the data.
+	CreateOverlay(ctx context.Context, img Image, base Base) error
+}
+
+// Base is a validated image file that never changes.
+type Base struct {
+	// Format is "raw" or "qcow2". Digest identifies the content.
+	Path, Format, Digest string
+}
+
+// MemoryStore is a Snapshotter that can store a VM's memory with a snapshot. DeleteSnapshot deletes both.
+type MemoryStore interface {
+	// BeginMemory returns an empty file for the caller to fill.
+	BeginMemory(ctx context.Context, img Image, s Snapshot) (path string, err error)
+	// CommitMemory makes that file the snapshot's memory.
+	CommitMemory(ctx context.Context, img Image, s Snapshot) error
+	// Memory returns the file with a snapshot's memory, or an error of kind problem.NotFound.
+	Memory(ctx context.Context, img Image, s Snapshot) (path string, bytes int64, err error)
 }
 
 // Preparer is a Snapshotter that does most of a snapshot's work while the image is still being written.
@@ -192,6 +237,8 @@ type StoredSnapshot struct {
 	Name string
 	Usage
 	Created time.Time
+	// MemoryBytes is the size of the VM memory that the snapshot holds in addition to Used.
+	MemoryBytes int64
 }
 
 // Limiter is a Backend of directories that may have quotas.

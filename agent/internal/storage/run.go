@@ -17,7 +17,7 @@ import (
 
 // components has the programs that a minimal host lacks.
 var components = map[string]distro.Component{
-	"rbd": distro.Ceph, "rados": distro.Ceph, "ceph": distro.Ceph, "qemu-img": distro.QEMUImg, "qemu-io": distro.QEMUImg,
+	"rbd": distro.Ceph, "rados": distro.Ceph, "ceph": distro.Ceph, "qemu-img": distro.QEMUImg, "qemu-io": distro.QEMUImg, "qemu-nbd": distro.QEMUImg,
 	"qemu-storage-daemon": distro.StorageDaemon, "iscsiadm": distro.ISCSI, "cryptsetup": distro.Cryptsetup, "modprobe": distro.Kmod,
 	"mkfs.xfs": distro.Filesystems, "xfs_growfs": distro.Filesystems, "mkfs.ext4": distro.Filesystems, "resize2fs": distro.Filesystems, "e2fsck": distro.Filesystems,
 	"ceph-mon": distro.CephDaemons, "ceph-mgr": distro.CephDaemons, "ceph-osd": distro.CephDaemons, "monmaptool": distro.CephDaemons, "wipefs": distro.Filesystems,

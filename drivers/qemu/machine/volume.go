@@ -29,8 +29,9 @@ type AttachedVolume struct {
 	Disk string `json:"disk"`
 	Name string `json:"name"`
 	ID   string `json:"id"`
-	// Path is the volume's file, if it has one.
+	// Path is the volume's file, if it has one, and Base is the backing file of an overlay.
 	Path     string `json:"path,omitempty"`
+	Base     string `json:"base,omitempty"`
 	Shared   bool   `json:"shared,omitempty"`
 	ReadOnly bool   `json:"read_only,omitempty"`
 }
@@ -100,6 +101,16 @@ func (b *builder) volumeNodes(d *Disk) {
 	}
 	if detectsZeroes(d) && !encrypted { // encrypted zeros are data
 		options["detect-zeroes"] = "unmap"
+	}
+	if options["driver"] == "qcow2" {
+		var image imageNode
+		if json.Unmarshal([]byte(v.Blockdev), &image) == nil && image.Backing != nil {
+			b.part.Volume.Base = image.Backing.File.Filename
+		}
+		options["l2-cache-size"] = l2CacheBytes
+		if base, ok := options["backing"].(map[string]any); ok && base["driver"] == "qcow2" {
+			base["l2-cache-size"] = baseL2CacheBytes
+		}
 	}
 	renameSecrets(options, secrets)
 	options["node-name"] = node

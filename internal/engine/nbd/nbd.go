@@ -31,7 +31,7 @@ const (
 
 	blockStatus                  = 7
 	chunkBlockStatus, chunkError = 5, 1 << 15
-	flagDone                     = 1
+	flagDone, flagOneExtent      = 1, 8
 	stateDirty, stateZero        = 1, 2
 )
 
@@ -72,8 +72,8 @@ type Client struct {
 // Close closes the connection.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Connect negotiates an export on conn. With a metadata context, the client supports only Dirty or
-// NonZero. Without one, it supports the other methods.
+// Connect negotiates an export on conn. With a metadata context, the client supports only Dirty,
+// NonZero or Find. Without one, it supports the other methods.
 func Connect(conn net.Conn, export, metadata string) (*Client, error) {
 	c := &Client{conn: conn}
 	var greeting struct {
@@ -215,8 +215,8 @@ func (c *Client) ReadAt(p []byte, offset int64) (n int, err error) {
 }
 
 // status returns the extents of the metadata context that start at an offset. Each is a length and a state, of four bytes each.
-func (c *Client) status(offset int64) (extents []byte, err error) {
-	err = c.send(nil, uint32(requestMagic), Request{Command: blockStatus, Offset: uint64(offset), Length: uint32(min(c.Size-offset, maxStatus))})
+func (c *Client) status(offset int64, flags uint16) (extents []byte, err error) {
+	err = c.send(nil, uint32(requestMagic), Request{Flags: flags, Command: blockStatus, Offset: uint64(offset), Length: uint32(min(c.Size-offset, maxStatus))})
 	for done := false; err == nil && !done; {
 		var chunk struct {
 			Magic       uint32
@@ -254,9 +254,28 @@ func (c *Client) NonZero(emit func(offset, length int64) error) error {
 	return c.ranges(stateZero, 0, emit)
 }
 
+// Find returns the first offset, from the given one, that Allocation reports as zeros or, without zeros, as anything
+// else. It returns Size if there is none.
+func (c *Client) Find(offset int64, zeros bool) (int64, error) {
+	for offset < c.Size {
+		extent, err := c.status(offset, flagOneExtent)
+		if err != nil {
+			return 0, err
+		}
+		length, state := binary.BigEndian.Uint32(extent), binary.BigEndian.Uint32(extent[4:])
+		if length == 0 {
+			return 0, errInvalid
+		} else if isZero := state&stateZero != 0; isZero == zeros {
+			return offset, nil
+		}
+		offset += int64(length)
+	}
+	return c.Size, nil
+}
+
 func (c *Client) ranges(mask, state uint32, emit func(offset, length int64) error) error {
 	for offset := int64(0); offset < c.Size; {
-		extents, err := c.status(offset)
+		extents, err := c.status(offset, 0)
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package sanity
 
 import (
 	"context"
+	"encoding/json"
 	"net"
 	"os"
 	"os/exec"
@@ -21,12 +22,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// loopDevices stands in for the guest's kernel: a volume that the VM has open appears as a loop device of its file.
+// loopDevices stands in for the guest's kernel: a volume that the VM has open appears as a loop device of
+// the size of its image. The image is qcow2, so a scratch file holds the data.
 type loopDevices struct {
-	t       *testing.T
-	api     *client.Client
-	dataDir string
-	devices map[string]string
+	t                   *testing.T
+	api                 *client.Client
+	dataDir, scratchDir string
+	devices             map[string]string
 }
 
 func (l *loopDevices) find(volume string) string {
@@ -35,8 +37,16 @@ func (l *loopDevices) find(volume string) string {
 		return ""
 	}
 	id := v.GetState().GetId()
+	var image struct {
+		Bytes json.Number `json:"virtual-size"`
+	}
+	info := l.run("qemu-img", "info", "--force-share", "--output=json", l.run("find", l.dataDir, "-path", "*/"+id+"/data.*"))
+	if err := json.Unmarshal([]byte(info), &image); err != nil {
+		l.t.Error(err)
+	}
+	file := filepath.Join(l.scratchDir, id)
+	l.run("truncate", "-s", image.Bytes.String(), file)
 	if l.devices[id] == "" {
-		file := l.run("find", l.dataDir, "-path", "*/"+id+"/data.raw")
 		device := l.run("losetup", "--find", "--show", file)
 		l.t.Cleanup(func() { l.run("losetup", "--detach", device) })
 		l.devices[id] = device
@@ -75,7 +85,7 @@ func TestSanity(t *testing.T) {
 	defer server.Stop()
 	csi.RegisterIdentityServer(server, csidriver.Identity{})
 	csi.RegisterControllerServer(server, &csidriver.Controller{API: api})
-	csi.RegisterNodeServer(server, csidriver.NewNode(env[1], (&loopDevices{t, api, env[2], map[string]string{}}).find))
+	csi.RegisterNodeServer(server, csidriver.NewNode(env[1], (&loopDevices{t, api, env[2], dir, map[string]string{}}).find))
 	go server.Serve(listener)
 	sanity.Test(t, cfg)
 }

@@ -46,7 +46,9 @@ type VMSnapshot struct {
 	// The snapshot was taken for a clone. The leader deletes it when no clone needs it.
 	Temporary bool `protobuf:"varint,91,opt,name=temporary,proto3" json:"temporary,omitempty"`
 	// The hardware of a VM of the kind vm, as an encoded VM. Only the first volume has it.
-	Settings      []byte `protobuf:"bytes,65,opt,name=settings,proto3" json:"settings,omitempty"`
+	Settings []byte `protobuf:"bytes,65,opt,name=settings,proto3" json:"settings,omitempty"`
+	// The pool of the first volume also holds the VM's memory. In the operation of a revert: the VM resumes from it.
+	Memory        bool `protobuf:"varint,92,opt,name=memory,proto3" json:"memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -163,6 +165,13 @@ func (x *VMSnapshot) GetSettings() []byte {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *VMSnapshot) GetMemory() bool {
+	if x != nil {
+		return x.Memory
+	}
+	return false
 }
 
 // VMSnapshotVolume is a volume in a VMSnapshot.
@@ -439,7 +448,7 @@ var File_berth_v1_vm_snapshot_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\x03\n" +
+	"\x1aberth/v1/vm_snapshot.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa0\x03\n" +
 	"\n" +
 	"VMSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
@@ -459,7 +468,8 @@ const file_berth_v1_vm_snapshot_proto_rawDesc = "" +
 	" \x01(\fR\n" +
 	"definition\x12\x1c\n" +
 	"\ttemporary\x18[ \x01(\bR\ttemporary\x12\x1a\n" +
-	"\bsettings\x18A \x01(\fR\bsettings\"[\n" +
+	"\bsettings\x18A \x01(\fR\bsettings\x12\x1c\n" +
+	"\x06memory\x18\\ \x01(\bB\x04\xf0\xe0\x18\x05R\x06memory\"[\n" +
 	"\x10VMSnapshotVolume\x12\x12\n" +
 	"\x04disk\x18\x01 \x01(\tR\x04disk\x12\x1b\n" +
 	"\tvolume_id\x18\x02 \x01(\tR\bvolumeId\x12\x16\n" +

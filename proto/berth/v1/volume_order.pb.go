@@ -90,6 +90,10 @@ const (
 	VolumeOrder_restrict VolumeOrder_Action = 140
 	// Delete paths in a shared volume.
 	VolumeOrder_delete_files VolumeOrder_Action = 141
+	// Send the VM memory that belongs to a snapshot, as chunks.
+	VolumeOrder_send_memory VolumeOrder_Action = 211
+	// Store the chunks that follow the order as the VM memory of an existing snapshot.
+	VolumeOrder_receive_memory VolumeOrder_Action = 212
 )
 
 // Enum value maps for VolumeOrder_Action.
@@ -128,6 +132,8 @@ var (
 		169: "upload",
 		140: "restrict",
 		141: "delete_files",
+		211: "send_memory",
+		212: "receive_memory",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":             0,
@@ -163,6 +169,8 @@ var (
 		"upload":            169,
 		"restrict":          140,
 		"delete_files":      141,
+		"send_memory":       211,
+		"receive_memory":    212,
 	}
 )
 
@@ -280,7 +288,9 @@ type VolumeAccess struct {
 	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Pool   *PoolAccess            `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	// Key of an encrypted volume.
-	Key           []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	Key []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// A node that creates the volume's data may store it as qcow2, which agents below feature level 5 cannot open.
+	AllowQcow2    bool `protobuf:"varint,4,opt,name=allow_qcow2,json=allowQcow2,proto3" json:"allow_qcow2,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +344,13 @@ func (x *VolumeAccess) GetKey() []byte {
 		return x.Key
 	}
 	return nil
+}
+
+func (x *VolumeAccess) GetAllowQcow2() bool {
+	if x != nil {
+		return x.AllowQcow2
+	}
+	return false
 }
 
 // VolumeOrder is one idempotent operation. The agent answers with a VolumeResult.
@@ -1021,11 +1038,13 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\ahost_id\x18C \x01(\rR\x06hostId\x1a>\n" +
 	"\x10CredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x95\x01\n" +
 	"\fVolumeAccess\x12(\n" +
 	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12(\n" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"\xc1\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1f\n" +
+	"\vallow_qcow2\x18\x04 \x01(\bR\n" +
+	"allowQcow2\"\xe8\n" +
 	"\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
@@ -1045,7 +1064,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x05paths\x18\x8c\x01 \x03(\tR\x05paths\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf7\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x04\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -1085,7 +1104,9 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x06format\x10\xa7\x01\x12\v\n" +
 	"\x06upload\x10\xa9\x01\x12\r\n" +
 	"\brestrict\x10\x8c\x01\x12\x11\n" +
-	"\fdelete_files\x10\x8d\x01\"\xdd\x05\n" +
+	"\fdelete_files\x10\x8d\x01\x12\x10\n" +
+	"\vsend_memory\x10\xd3\x01\x12\x13\n" +
+	"\x0ereceive_memory\x10\xd4\x01\"\xdd\x05\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +

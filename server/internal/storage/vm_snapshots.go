@@ -155,12 +155,13 @@ func excludesVolumes(err error) bool {
 
 // snapshotWhole takes a snapshot of a VM's volumes and own disks.
 func (a *Service) snapshotWhole(ctx context.Context, vm *volumerules.VM, task string, q *berthv1.SnapshotAllocRequest) (*berthv1.AllocSnapshot, error) {
-	if q.GetMemory() {
-		return nil, problem.New(problem.Unsupported, "memory", "a snapshot with memory cannot include volume %q", vm.Volumes[0].GetName()).
-			WithRemedy("take the snapshot without memory")
-	}
 	if err := a.checkOperable(vm); err != nil {
 		return nil, err
+	}
+	if q.GetMemory() {
+		if err := checkMemorySavable(a.Store.View(), vm); err != nil {
+			return nil, err
+		}
 	}
 	if err := a.LimitShare(ctx, vm.Alloc.GetNamespace()); err != nil {
 		return nil, err
@@ -240,7 +241,7 @@ func (a *Service) RevertVM(ctx context.Context, q *berthv1.RevertAllocRequest) (
 		q = proto.CloneOf(q)
 		_, err = a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Revert{Revert: q}})
 	default:
-		err = a.revertVolumes(ctx, vm, part)
+		err = a.revertVolumes(ctx, vm, part, part.GetVm().GetMemory() && !q.GetDisksOnly() && !vm.Alloc.Stopped())
 	}
 	if err != nil {
 		return nil, err
@@ -248,14 +249,19 @@ func (a *Service) RevertVM(ctx context.Context, q *berthv1.RevertAllocRequest) (
 	return &berthv1.RevertAllocResponse{Warnings: snapshot.GetWarnings()}, nil
 }
 
-func (a *Service) revertVolumes(ctx context.Context, vm *volumerules.VM, part *berthv1.VolumeSnapshot) error {
+func (a *Service) revertVolumes(ctx context.Context, vm *volumerules.VM, part *berthv1.VolumeSnapshot, resume bool) error {
 	if err := a.checkOperable(vm); err != nil {
 		return err
+	}
+	if resume {
+		if err := checkResumable(a.Store.View(), vm, part.GetVm()); err != nil {
+			return err
+		}
 	}
 	if err := a.Settings.Admit(ctx, vm); err != nil {
 		return err
 	}
-	if err := a.Volumes.RevertVM(ctx, vm, part.GetName(), part.GetVm()); err != nil || vm.Reverted == nil || vm.Reverted.Spec == nil {
+	if err := a.Volumes.RevertVM(ctx, vm, part.GetName(), part.GetVm(), resume); err != nil || vm.Reverted == nil || vm.Reverted.Spec == nil {
 		return err
 	}
 	if r := a.Settings.Revert(a.Store.View(), vm, part).Reverted; r != nil && r.Spec != nil {

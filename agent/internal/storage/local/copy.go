@@ -50,6 +50,11 @@ func (b *Backend) CommitCopy(ctx context.Context, img storage.Image, name string
 
 // CheckRevert implements storage.Copier.
 func (b *Backend) CheckRevert(ctx context.Context, img storage.Image, s storage.Snapshot) error {
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return err
+	} else if q != nil {
+		return q.checkHas(s)
+	}
 	path, usage, err := b.file(ctx, img, s)
 	switch {
 	case err != nil:

@@ -1,9 +1,16 @@
-// Package local stores volumes as raw files in a directory. Package sharedfs builds on it.
+// Package local stores volumes as raw or qcow2 files in a directory. Package sharedfs builds on it.
 //
-//	ID/data.raw            the content; its length enforces the volume's size
-//	ID/name                the volume's name, for operators
-//	ID/snapshots/NAME.raw  a reflink where the filesystem has them, and otherwise a sparse copy
-//	ID.STAGE/              an incomplete volume
+//	ID/data.raw               the content; its length enforces the volume's size
+//	ID/snapshots/NAME.raw     a reflink where the filesystem has them, and otherwise a sparse copy
+//	ID/data.qcow2             instead of those: the content and its snapshots
+//	ID/snapshots/NAME.json    the size and the allocated space of a snapshot in data.qcow2
+//	ID/base.FORMAT            the backing file of data.qcow2, if it has one
+//	ID/snapshots/NAME.memory  the memory of a VM
+//	ID/name                   the volume's name, for operators
+//	ID.STAGE/                 an incomplete volume
+//	.bases/DIGEST.FORMAT      another link to a backing file, from which new volumes get theirs
+//
+// The name of a file records its format, which is never probed (docs/adr/0091).
 //
 // Child processes write all data. If the agent had a file open on a hung filesystem, every process
 // that it starts would hang while closing its inherited descriptor.
@@ -27,7 +34,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// DataFile is the name of the content in a volume's directory.
+// DataFile is the name of the raw content in a volume's directory.
 const DataFile = "data.raw"
 
 const labelFile = "name"
@@ -39,7 +46,9 @@ type Backend struct {
 	Root func(context.Context) (string, error)
 	// Subdir is the directory of the volumes below the root.
 	Subdir string
-	Log    *slog.Logger
+	// Qcow2 lets new images be qcow2. QEMU's file locks must reach every process that opens them.
+	Qcow2 bool
+	Log   *slog.Logger
 }
 
 // New returns the backend of a directory that must exist. The volumes are stored under the names of
@@ -55,7 +64,7 @@ func New(p storage.Pool) (*Backend, error) {
 		}
 		return filepath.EvalSymlinks(path)
 	}
-	return &Backend{Root: root, Subdir: filepath.Join("pools", p.Name, p.NodeID), Log: p.Log}, nil
+	return &Backend{Root: root, Subdir: filepath.Join("pools", p.Name, p.NodeID), Qcow2: true, Log: p.Log}, nil
 }
 
 // Capabilities implements storage.Backend.
@@ -70,7 +79,7 @@ func (b *Backend) Dir(ctx context.Context, img storage.Image) (string, error) {
 	return filepath.Join(root, b.Subdir, strings.TrimSuffix(img.ID+"."+img.Stage, ".")), nil
 }
 
-// file returns the existing file of an image or a snapshot.
+// file returns the existing file of a raw image or of its snapshot.
 func (b *Backend) file(ctx context.Context, img storage.Image, s storage.Snapshot) (path string, u storage.Usage, err error) {
 	dir, err := b.Dir(ctx, img)
 	if err != nil {
@@ -81,13 +90,17 @@ func (b *Backend) file(ctx context.Context, img storage.Image, s storage.Snapsho
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); errors.Is(err, fs.ErrNotExist) {
-		// Tenants see this message, so it has no path.
-		return "", u, problem.New(problem.NotFound, "", "the data of %s is missing from its pool", strings.TrimSuffix(img.Label+"@"+s.Name, "@")).
-			WithRemedy("see berth volume status")
+		return "", u, errMissing(img, s)
 	} else if err != nil {
 		return "", u, &fs.PathError{Op: "stat", Path: path, Err: err}
 	}
 	return path, storage.Usage{Bytes: st.Size, Used: min(st.Blocks*512, st.Size)}, nil
+}
+
+// errMissing has no path, because tenants see it.
+func errMissing(img storage.Image, s storage.Snapshot) error {
+	return problem.New(problem.NotFound, "", "the data of %s is missing from its pool", strings.TrimSuffix(img.Label+"@"+s.Name, "@")).
+		WithRemedy("see berth volume status")
 }
 
 // Probe implements storage.Backend.
@@ -124,7 +137,7 @@ func (b *Backend) List(ctx context.Context) (ids []string, err error) {
 	return ids, err
 }
 
-// Stage creates the directory of a new image, and returns the path for its content.
+// Stage creates the directory of a new image, and returns the path for raw content.
 func (b *Backend) Stage(ctx context.Context, img storage.Image) (string, error) {
 	dir, err := b.Dir(ctx, img)
 	if err != nil {
@@ -156,6 +169,9 @@ func (b *Backend) discardStages(parent, id string) {
 // Create implements storage.Backend.
 func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]string, error) {
 	path, err := b.Stage(ctx, img)
+	if err == nil && b.createsQcow2(img) {
+		return nil, createQcow2(ctx, filepath.Dir(path), img.Bytes, "")
+	}
 	if err == nil {
 		err = os.WriteFile(path, nil, 0o600)
 	}
@@ -168,10 +184,18 @@ func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]str
 // Commit implements storage.Stager.
 func (b *Backend) Commit(ctx context.Context, img storage.Image) error {
 	dir, err := b.Dir(ctx, img)
-	if err == nil {
-		err = flush(ctx, filepath.Join(dir, DataFile), dir)
-	}
 	if err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	var paths []string
+	for _, e := range entries {
+		paths = append(paths, filepath.Join(dir, e.Name()))
+	}
+	if err := flush(ctx, append(paths, dir)...); err != nil {
 		return err
 	}
 	return persist.Move(dir, filepath.Join(filepath.Dir(dir), img.ID))
@@ -179,12 +203,22 @@ func (b *Backend) Commit(ctx context.Context, img storage.Image) error {
 
 // Stat implements storage.Backend.
 func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, error) {
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return storage.Usage{}, err
+	} else if q != nil {
+		return q.usage, nil
+	}
 	_, usage, err := b.file(ctx, img, storage.Snapshot{})
 	return usage, err
 }
 
 // Grow implements storage.Backend.
 func (b *Backend) Grow(ctx context.Context, img storage.Image) error {
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return err
+	} else if q != nil {
+		return q.grow(ctx, img.Bytes)
+	}
 	path, usage, err := b.file(ctx, img, storage.Snapshot{})
 	if err != nil || usage.Bytes >= img.Bytes {
 		return err
@@ -229,6 +263,7 @@ func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 	if err != nil {
 		return err
 	}
+	defer b.pruneBases(filepath.Dir(dir))
 	if img.Stage != "" {
 		return persist.Delete(b.Log, dir, persist.Requested("a failed volume creation"))
 	}
@@ -238,9 +273,16 @@ func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 
 // Attach implements storage.Backend.
 func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use) (storage.Device, error) {
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return storage.Device{}, err
+	} else if q != nil {
+		return q.attach(ctx, use)
+	}
 	path, _, err := b.file(ctx, img, use.Snapshot)
 	return storage.Device{Path: path}, err
 }
 
 // Detach implements storage.Backend.
-func (*Backend) Detach(context.Context, storage.Image, storage.Use) error { return nil }
+func (*Backend) Detach(ctx context.Context, _ storage.Image, use storage.Use) error {
+	return snapshotServer(use).Stop(ctx, 0)
+}

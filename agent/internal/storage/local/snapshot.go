@@ -12,12 +12,15 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-func snapshotPath(dir, name string) string { return filepath.Join(dir, "snapshots", name+".raw") }
+// snapshotsDir is the directory with the files of a volume's snapshots.
+const snapshotsDir = "snapshots"
+
+func snapshotPath(dir, name string) string { return filepath.Join(dir, snapshotsDir, name+".raw") }
 
 // scratchFile holds an incomplete snapshot or revert in a volume's directory.
 const scratchFile = "copy.part"
 
-// duplicate copies an image or a snapshot to the file to, with at least the size and allocation of img.
+// duplicate copies a raw image or its snapshot to the file to, with at least the size and allocation of img.
 func (b *Backend) duplicate(ctx context.Context, source storage.Image, s storage.Snapshot, to string, img storage.Image) error {
 	from, usage, err := b.file(ctx, source, s)
 	if err != nil {
@@ -54,17 +57,13 @@ func copySparse(ctx context.Context, from, to string) error {
 	return err
 }
 
-// Clone implements storage.Cloner.
-func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storage.Snapshot) (map[string]string, error) {
-	path, err := b.Stage(ctx, img)
-	if err != nil {
-		return nil, err
-	}
-	return nil, b.duplicate(ctx, source, s, path, img)
-}
-
 // Snapshot implements storage.Snapshotter.
 func (b *Backend) Snapshot(ctx context.Context, img storage.Image, name string) (string, error) {
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return "", err
+	} else if q != nil {
+		return "", q.takeSnapshot(ctx, storage.Snapshot{Name: name})
+	}
 	if _, _, err := b.file(ctx, img, storage.Snapshot{Name: name}); !problem.Is(err, problem.NotFound) {
 		return "", err
 	}
@@ -93,14 +92,31 @@ func (b *Backend) DeleteSnapshot(ctx context.Context, img storage.Image, s stora
 	if err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(dir, scratchFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	for _, incomplete := range []string{filepath.Join(dir, scratchFile), memoryPath(dir, s) + partSuffix} {
+		if err := os.Remove(incomplete); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	// The memory is first, because a survey finds it only through its snapshot.
+	cause := persist.Requested("the deletion of a snapshot of volume " + img.Label)
+	if err := persist.Delete(b.Log, memoryPath(dir, s), cause); err != nil {
 		return err
 	}
-	return persist.Delete(b.Log, snapshotPath(dir, s.Name), persist.Requested("the deletion of a snapshot of volume "+img.Label))
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return err
+	} else if q != nil {
+		return q.deleteSnapshot(ctx, s)
+	}
+	return persist.Delete(b.Log, snapshotPath(dir, s.Name), cause)
 }
 
-// Revert implements storage.Snapshotter. The content is replaced atomically.
+// Revert implements storage.Snapshotter. Raw content is replaced atomically.
 func (b *Backend) Revert(ctx context.Context, img storage.Image, s storage.Snapshot) error {
+	if q, err := b.inspectQcow2(ctx, img); err != nil {
+		return err
+	} else if q != nil {
+		return q.revert(ctx, s)
+	}
 	dir, err := b.Dir(ctx, img)
 	if err != nil {
 		return err

@@ -18,16 +18,37 @@ import (
 // reflinks records, by device number and directory, whether a pool's filesystem can share blocks.
 var reflinks sync.Map
 
-// Survey implements storage.Surveyor. A reflink counts with all its blocks, because the image can
-// replace each of them.
+// Survey implements storage.Surveyor. A snapshot that shares blocks counts with all of them, because the image
+// can replace each.
 func (b *Backend) Survey(ctx context.Context, img storage.Image) (survey storage.Survey, err error) {
+	q, err := b.inspectQcow2(ctx, img)
+	switch {
+	case err != nil:
+	case q != nil:
+		survey = q.survey(ctx)
+	default:
+		survey, err = b.surveyRaw(ctx, img)
+	}
+	if err != nil {
+		return survey, err
+	}
+	for i, s := range survey.Snapshots {
+		_, survey.Snapshots[i].MemoryBytes, err = b.Memory(ctx, img, storage.Snapshot{Name: s.Name})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return survey, err
+		}
+	}
+	return survey, nil
+}
+
+func (b *Backend) surveyRaw(ctx context.Context, img storage.Image) (survey storage.Survey, err error) {
 	path, usage, err := b.file(ctx, img, storage.Snapshot{})
 	if err != nil {
 		return survey, err
 	}
 	dir := filepath.Dir(path)
 	survey = storage.Survey{Usage: usage, NextSnapshot: usage.Used, SharesBlocks: hasReflinks(ctx, dir)}
-	entries, err := os.ReadDir(filepath.Dir(snapshotPath(dir, "")))
+	entries, err := os.ReadDir(filepath.Join(dir, snapshotsDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return survey, err
 	}

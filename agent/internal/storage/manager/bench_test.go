@@ -14,18 +14,12 @@ import (
 
 // BenchmarkClone compares the median times to clone disks that are full of 32 MiB and 320 MiB of data.
 func BenchmarkClone(b *testing.B) {
-	b.Run("reflink", func(b *testing.B) {
-		servers := &storagetest.Servers{}
-		n := storagetest.NewNode(b, servers, nil)
-		xfs := servers.Volume(&berthv1.PoolAccess{Name: "local"}, &berthv1.VolumeSpec{SizeMib: 4096})
-		n.Do(berthv1.VolumeOrder_create, xfs, "")
-		benchmarkClone(b, localPool(n.Use(storagetest.Claim("pool", xfs)).Dir))
-	})
+	b.Run("reflink", func(b *testing.B) { benchmarkClone(b, xfsPool(b)) })
 	b.Run("rbd", func(b *testing.B) { benchmarkClone(b, cephtest.Start(b).Access("fast")) })
 }
 
 func benchmarkClone(b *testing.B, pool *berthv1.PoolAccess) {
-	servers := &storagetest.Servers{}
+	servers := &storagetest.Servers{Qcow2: true}
 	n := storagetest.NewNode(b, servers, nil)
 	var sources [2]*berthv1.VolumeAccess
 	for i, mib := range []int{32, 320} {

@@ -21,7 +21,27 @@ func TestMain(m *testing.M) {
 }
 
 func TestLocal(t *testing.T) {
+	storagetest.Run(t, storagetest.Pool{Access: localPool(t.TempDir()), Snapshots: true, Lists: true, Qcow2: true}, suite.Full)
+}
+
+// Below feature level 5, and on a node that cannot export qcow2, all disks are raw.
+func TestLocalRaw(t *testing.T) {
+	suite.Full(t)
 	storagetest.Run(t, storagetest.Pool{Access: localPool(t.TempDir()), Snapshots: true, Lists: true}, suite.Full)
+}
+
+// This pool shares blocks, and needs its own copy of a base, because the node's images are on another filesystem.
+func TestLocalWithReflinks(t *testing.T) {
+	suite.Full(t)
+	storagetest.Run(t, storagetest.Pool{Access: xfsPool(t), Snapshots: true, Lists: true, Qcow2: true}, suite.Full)
+}
+
+func xfsPool(t testing.TB) *berthv1.PoolAccess {
+	servers := &storagetest.Servers{}
+	n := storagetest.NewNode(t, servers, nil)
+	xfs := servers.Volume(&berthv1.PoolAccess{Name: "local"}, &berthv1.VolumeSpec{SizeMib: 4096})
+	n.Do(berthv1.VolumeOrder_create, xfs, "")
+	return localPool(n.Use(storagetest.Claim("pool", xfs)).Dir)
 }
 
 func localPool(dir string) *berthv1.PoolAccess {

@@ -174,12 +174,27 @@ func (m *Manager) createFromImage(ctx context.Context, v *volume, format string)
 	}
 	defer func() {
 		release()
-		_, _ = store.Tidy(ctx) // the next image tries again
+		m.pruneImages(ctx)
 	}()
 	if err := v.fit(base.VirtualSize, "the image"); err != nil {
 		return nil, err
 	}
+	if overlayer, ok := v.backend.(storage.Overlayer); ok {
+		result, err := m.build(ctx, v, recipe{cloned: true, allocate: func() (map[string]string, error) {
+			return nil, overlayer.CreateOverlay(ctx, v.image, storage.Base{Path: base.Path, Format: base.Format, Digest: base.Digest})
+		}})
+		if !errors.Is(err, errors.ErrUnsupported) {
+			return result, err
+		}
+	}
 	return m.fillDevice(ctx, v, convertInto(ctx, base.Path, base.Format))
+}
+
+// pruneImages deletes the fetched images to which no overlay has a link.
+func (m *Manager) pruneImages(ctx context.Context) {
+	if store, err := m.images(); err == nil {
+		_, _ = store.Tidy(ctx) // the next call tries again
+	}
 }
 
 // clone lets the backend share the source's data if it can, and otherwise copies the content.
@@ -205,18 +220,7 @@ func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAcce
 			zeroTail = func(a *attachment) error { return a.stack().ZeroUnwritten(ctx, end, unshared) }
 		}
 		result, err = m.build(ctx, v, recipe{cloned: true, fill: zeroTail, allocate: func() (map[string]string, error) {
-			return locked(ctx, m, source.snapshotLock(), func() (handle map[string]string, err error) {
-				do := func(ctx context.Context) (err error) {
-					handle, err = cloner.Clone(ctx, v.image, source.image, s)
-					return err
-				}
-				if s.Name != "" {
-					err = do(ctx)
-				} else {
-					err = m.quiesced(ctx, source, do)
-				}
-				return handle, err
-			})
+			return m.cloneInPool(ctx, cloner, v, source, s)
 		}})
 		if !errors.Is(err, errors.ErrUnsupported) {
 			return result, err
@@ -234,6 +238,35 @@ func (m *Manager) clone(ctx context.Context, v *volume, from *berthv1.VolumeAcce
 			return convertInto(ctx, path, "raw")(target)
 		})
 	})
+}
+
+// cloneInPool calls the backend's Clone with content that does not change meanwhile.
+func (m *Manager) cloneInPool(ctx context.Context, cloner storage.Cloner, v, source *volume, s storage.Snapshot) (map[string]string, error) {
+	var handle map[string]string
+	clone := func(s storage.Snapshot) error {
+		do := func(ctx context.Context) (err error) {
+			handle, err = cloner.Clone(ctx, v.image, source.image, s)
+			return err
+		}
+		return m.do(ctx, source.snapshotLock(), func() error {
+			if s.Name != "" {
+				return do(ctx)
+			}
+			return m.quiesced(ctx, source, do)
+		})
+	}
+	qcow2, err := source.isQcow2(ctx)
+	switch {
+	case err != nil:
+	case qcow2 && s.Name == "": // with a snapshot, the VM need not pause for the copy
+		err = m.withSnapshot(ctx, source, source.backend.(storage.Snapshotter), s, clone)
+	default:
+		err = clone(s)
+	}
+	if err != nil {
+		return nil, err // an abandoned call may still set the handle
+	}
+	return handle, nil
 }
 
 // bytesAt returns the size of the content in a snapshot.

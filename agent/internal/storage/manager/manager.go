@@ -83,7 +83,7 @@ func New(cfg Config) *Manager {
 		cfg: cfg, log: cfg.Log, wake: make(chan struct{}, 1), orders: newOrderCounter(),
 		pools: map[string]*poolState{}, watches: map[string]*watch{}, fail: map[string]func(string){}, faults: map[string]map[string]string{},
 	}
-	m.images = sync.OnceValues(func() (*image.Store, error) { // MaxBytes: it keeps nothing
+	m.images = sync.OnceValues(func() (*image.Store, error) { // MaxBytes: it keeps only the bases of overlays
 		return image.New(image.Config{Dir: filepath.Join(cfg.DataDir, "volume-images"), MaxBytes: 1, Cluster: cfg.Images, Log: cfg.Log})
 	})
 	m.pools[localPool] = &poolState{access: &berthv1.PoolAccess{Name: localPool}}
@@ -146,6 +146,8 @@ func (m *Manager) resolve(access *berthv1.VolumeAccess) (*volume, error) {
 		Thick: v.spec.GetThick(), Handle: v.state.GetHandle(),
 		Sole: func(context.Context) bool { return m.soleNode(access) }, // no writer is admitted during an order that attaches it
 	}
+	// Encrypted clusters could be neither thin nor shared with a base, and a thick disk must not allocate later.
+	v.image.AllowQcow2 = access.GetAllowQcow2() && v.isDisk() && !v.spec.GetEncrypted() && !v.spec.GetThick()
 	for _, s := range v.state.GetSnapshots() {
 		if s.GetHandle() != "" {
 			v.image.Snapshots = append(v.image.Snapshots, storage.Snapshot{Name: s.GetName(), Handle: s.GetHandle()})
@@ -194,6 +196,9 @@ func (v *volume) snapshotLock() string {
 	}
 	return v.key
 }
+
+// readLock returns the key of the lock for reading the volume's snapshots.
+func (v *volume) readLock() string { return v.key + ".read" }
 
 // needKey refuses to treat an encrypted volume as plain data.
 func (v *volume) needKey() error {

@@ -35,7 +35,7 @@ func refuseFUSE(t *testing.T) {
 func TestLocalWithoutFUSEExport(t *testing.T) {
 	suite.Full(t)
 	refuseFUSE(t)
-	storagetest.Run(t, storagetest.Pool{Access: localPool(t.TempDir()), Snapshots: true, Lists: true, NoFUSEExport: true}, suite.Full)
+	storagetest.Run(t, storagetest.Pool{Access: localPool(t.TempDir()), Snapshots: true, Lists: true, Qcow2: true, NoFUSEExport: true}, suite.Full)
 }
 
 func TestRBDWithoutFUSEExport(t *testing.T) {

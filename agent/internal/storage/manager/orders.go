@@ -84,10 +84,21 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 		return nil, m.mirror(ctx, v)
 	case berthv1.VolumeOrder_pivot:
 		return nil, m.pivot(ctx, v)
+	}
+	return m.serveTransfer(ctx, v, order, stream)
+}
+
+// serveTransfer serves the orders whose stream carries a volume's data.
+func (m *Manager) serveTransfer(ctx context.Context, v *volume, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
+	switch order.GetAction() {
 	case berthv1.VolumeOrder_send:
 		return m.send(ctx, v, order.GetName(), stream)
 	case berthv1.VolumeOrder_receive:
 		return m.receive(ctx, v, stream)
+	case berthv1.VolumeOrder_send_memory:
+		return nil, m.do(ctx, v.readLock(), func() error { return sendMemory(ctx, v, order.GetName(), stream) })
+	case berthv1.VolumeOrder_receive_memory:
+		return nil, m.do(ctx, v.key, func() error { return receiveMemory(ctx, v, order.GetName(), stream) })
 	case berthv1.VolumeOrder_upload:
 		return m.upload(ctx, v, stream)
 	case berthv1.VolumeOrder_overwrite:
@@ -104,8 +115,12 @@ func (m *Manager) destroy(ctx context.Context, v *volume) error {
 	if err := m.needDetached(ctx, v); err != nil {
 		return err
 	}
+	qcow2, _ := v.isQcow2(ctx) // Destroy reports an unusable pool
 	if err := v.backend.Destroy(ctx, v.image); err != nil {
 		return err
+	}
+	if qcow2 {
+		m.pruneImages(ctx)
 	}
 	backup.EvictCache(m.backupCache(), v.image.ID)
 	return m.progressOf(v).clear()
@@ -138,6 +153,11 @@ func (m *Manager) grow(ctx context.Context, v *volume) error {
 	recorded := *v
 	if err := v.setSize(v.spec.GetSizeMib()); err != nil {
 		return err
+	}
+	if qcow2, err := v.isQcow2(ctx); err != nil {
+		return err
+	} else if qcow2 {
+		return m.growQcow2(ctx, v)
 	}
 	if !v.isDisk() || !v.spec.GetEncrypted() || v.bytes() == recorded.bytes() {
 		return v.backend.Grow(ctx, v.image)
@@ -176,7 +196,7 @@ func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.V
 	case s.Name == "":
 		return nil, problem.New(problem.Invalid, "snapshot", "the snapshot has no name")
 	case order.GetAction() == berthv1.VolumeOrder_delete_snapshot:
-		return nil, backend.DeleteSnapshot(ctx, v.image, s)
+		return nil, m.deleteSnapshot(ctx, v, backend, s)
 	case order.GetAction() == berthv1.VolumeOrder_revert:
 		return nil, m.revert(ctx, v, backend, s)
 	}
@@ -191,6 +211,11 @@ func (m *Manager) snapshotOrder(ctx context.Context, v *volume, order *berthv1.V
 // takeSnapshot takes a consistent snapshot. The caller holds the volume's lock.
 func (m *Manager) takeSnapshot(ctx context.Context, v *volume, backend storage.Snapshotter, name string) (storage.Snapshot, error) {
 	s := storage.Snapshot{Name: name}
+	if qcow2, err := v.isQcow2(ctx); err != nil {
+		return s, err
+	} else if qcow2 {
+		return s, m.snapshotQcow2(ctx, v, backend, s)
+	}
 	finish, err := v.prepareSnapshot(ctx, name)
 	defer finish()
 	if err != nil {

@@ -56,35 +56,48 @@ func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f fun
 	if !ok || s.Name == "" && m.readsInPlace(v) {
 		return m.readDetached(ctx, v, f)
 	}
-	lock := v.key + ".read"
-	return m.do(ctx, lock, func() (err error) {
-		if err := m.detachInterrupted(ctx, lock); err != nil { // it may use the temporary snapshot
+	return m.withSnapshot(ctx, v, backend, s, func(s storage.Snapshot) error {
+		resumeEdits, err := m.excludeEdits(ctx, v)
+		if err != nil {
 			return err
 		}
-		if s.Name == "" {
-			s, err = locked(ctx, m, v.snapshotLock(), func() (storage.Snapshot, error) {
-				if err := backend.DeleteSnapshot(ctx, v.image, storage.Snapshot{Name: storage.TemporarySnapshot}); err != nil { // left by a crash
-					return s, err
-				}
-				return m.takeSnapshot(ctx, v, backend, storage.TemporarySnapshot)
-			})
-			if err != nil {
-				return err
-			}
-			defer func() {
-				limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
-				defer cancel()
-				failure := m.do(limited, v.snapshotLock(), func() error { return backend.DeleteSnapshot(limited, v.image, s) })
-				if !v.isShared() {
-					err = errors.Join(err, failure)
-				} else if failure != nil { // the deletion of a large tree continues; otherwise the next read repeats it
-					m.log.Warn("the temporary snapshot is not deleted yet", "volume", v.image.Label, "error", failure)
-				}
-			}()
-		}
+		defer resumeEdits()
 		frozen := *v
 		frozen.image.Bytes = v.bytesAt(s) + v.headerBytes()
-		return m.withAttachment(ctx, &frozen, lock, storage.Use{ReadOnly: true, Snapshot: s}, f)
+		return m.withAttachment(ctx, &frozen, v.readLock(), storage.Use{ReadOnly: true, Snapshot: s}, func(a *attachment) error {
+			resumeEdits()
+			return f(a)
+		})
+	})
+}
+
+// withSnapshot calls f with the volume's read lock, and with s or, if that is the current content, a temporary snapshot.
+func (m *Manager) withSnapshot(ctx context.Context, v *volume, backend storage.Snapshotter, s storage.Snapshot, f func(storage.Snapshot) error) error {
+	return m.do(ctx, v.readLock(), func() error {
+		if err := m.detachInterrupted(ctx, v.readLock()); err != nil { // it may use the temporary snapshot
+			return err
+		}
+		if s.Name != "" {
+			return f(s)
+		}
+		temporary, err := locked(ctx, m, v.snapshotLock(), func() (storage.Snapshot, error) {
+			if err := m.deleteSnapshot(ctx, v, backend, storage.Snapshot{Name: storage.TemporarySnapshot}); err != nil { // left by a crash
+				return s, err
+			}
+			return m.takeSnapshot(ctx, v, backend, storage.TemporarySnapshot)
+		})
+		if err != nil {
+			return err
+		}
+		err = f(temporary)
+		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		defer cancel()
+		failure := m.do(limited, v.snapshotLock(), func() error { return m.deleteSnapshot(limited, v, backend, temporary) })
+		if failure != nil && v.isShared() { // the deletion of a large tree continues; otherwise the next read repeats it
+			m.log.Warn("the temporary snapshot is not deleted yet", "volume", v.image.Label, "error", failure)
+			return err
+		}
+		return errors.Join(err, failure)
 	})
 }
 

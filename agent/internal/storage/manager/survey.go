@@ -53,7 +53,8 @@ func (v *volume) survey(ctx context.Context) (storage.Usage, *berthv1.VolumeSurv
 		survey.HasCopy = survey.GetHasCopy() || s.Name == storage.TemporarySnapshot
 		if berthv1.ValidVolumeName(s.Name) {
 			survey.Snapshots = append(survey.Snapshots, &berthv1.VolumeSnapshot{
-				Name: s.Name, CreateTime: timestamppb.New(s.Created), SizeMib: uint64(max(s.Bytes-v.headerBytes(), 0) >> 20), UsedMib: v.charge(s.Used, s.Bytes),
+				Name: s.Name, CreateTime: timestamppb.New(s.Created), SizeMib: uint64(max(s.Bytes-v.headerBytes(), 0) >> 20),
+				UsedMib: v.charge(s.Used, s.Bytes) + bytesize.CeilMiB(s.MemoryBytes),
 			})
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -54,12 +55,16 @@ var Helper = reexec.Process{
 func serve(socket, path string, holes bool) error {
 	f := &file{RawFileSystem: fuse.NewDefaultRawFileSystem(), idle: make(chan *nbd.Client, connections), holes: holes}
 	for range connections {
-		c, err := dial(socket)
+		c, err := dial(socket, "")
 		if err != nil {
 			return fmt.Errorf("opening the NBD export: %w", err)
 		}
 		f.size = uint64(c.Size)
 		f.idle <- c
+	}
+	var err error
+	if f.allocation, err = dial(socket, nbd.Allocation); err != nil {
+		return fmt.Errorf("opening the NBD export: %w", err)
 	}
 	server, err := fuse.NewServer(f, path, &fuse.MountOptions{Name: "berth", DirectMount: true, DisableXAttrs: true, MaxWrite: maxTransfer})
 	if err != nil {
@@ -69,12 +74,12 @@ func serve(socket, path string, holes bool) error {
 	return nil
 }
 
-func dial(socket string) (*nbd.Client, error) {
+func dial(socket, metadata string) (*nbd.Client, error) {
 	conn, err := net.Dial("unix", socket)
 	if err != nil {
 		return nil, err
 	}
-	return nbd.Connect(conn, Export, "") // the process exits after an error
+	return nbd.Connect(conn, Export, metadata) // the process exits after an error
 }
 
 // file is a filesystem whose root is a file.
@@ -83,6 +88,9 @@ type file struct {
 	idle  chan *nbd.Client
 	size  uint64
 	holes bool
+
+	seeking    sync.Mutex // guards allocation
+	allocation *nbd.Client
 }
 
 func (f *file) do(q nbd.Request, data []byte) fuse.Status {
@@ -121,6 +129,24 @@ func (f *file) Read(_ <-chan struct{}, in *fuse.ReadIn, buffer []byte) (fuse.Rea
 		return nil, status
 	}
 	return fuse.ReadResultData(data), fuse.OK
+}
+
+// Lseek implements fuse.RawFileSystem, so that a reader can skip the zeros of a thin disk.
+func (f *file) Lseek(_ <-chan struct{}, in *fuse.LseekIn, out *fuse.LseekOut) fuse.Status {
+	f.seeking.Lock()
+	defer f.seeking.Unlock()
+	if in.Offset >= f.size {
+		return fuse.Status(unix.ENXIO)
+	}
+	offset, err := f.allocation.Find(int64(in.Offset), in.Whence == unix.SEEK_HOLE)
+	if err != nil {
+		f.allocation.Close() // its position in the stream is unknown
+		return fuse.EIO
+	}
+	if out.Offset = uint64(offset); out.Offset == f.size && in.Whence == unix.SEEK_DATA {
+		return fuse.Status(unix.ENXIO)
+	}
+	return fuse.OK
 }
 
 // Write implements fuse.RawFileSystem.

@@ -54,6 +54,9 @@ func (s *Stack) startExport(ctx context.Context, overlay bool) error {
 	if !s.Thick {
 		disk["discard"] = "unmap"
 	}
+	if disk["driver"] == "qcow2" && !s.ReadOnly { // the export refuses discards, and callers write zeros instead
+		disk["detect-zeroes"] = "unmap"
+	}
 	line := []string{"qemu-storage-daemon", "--pidfile", readyFile, "--chardev", "socket,id=qmp,server=on,wait=off,path=" + qmpSocket, "--monitor", "chardev=qmp"}
 	add := func(flag string, options map[string]any) {
 		text, _ := json.Marshal(options) // only plain values

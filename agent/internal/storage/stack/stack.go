@@ -1,4 +1,4 @@
-// Package stack builds what a workload uses from a backend's raw device:
+// Package stack builds what a workload uses from a backend's device:
 //
 //	filesystem    XFS, or ext4 for small volumes
 //	loop device   if the layer below is a file

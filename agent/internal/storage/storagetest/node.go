@@ -40,6 +40,8 @@ type Servers struct {
 	volumes sync.Map // *berthv1.VolumeAccess by name
 	clients sync.Map // []string by allocation
 	faults  sync.Map // the last reported fault by allocation
+	// Qcow2 is VolumeAccess.allow_qcow2 of the volumes.
+	Qcow2 bool
 	// Down makes every call fail.
 	Down atomic.Bool
 	// AfterOpen, unless nil, is called once the result of OpenVolume is fixed.
@@ -80,7 +82,7 @@ func (*Servers) CloseVolume(context.Context, *berthv1.OpenVolumeRequest) error {
 // Volume declares a volume that does not exist in its pool yet.
 func (s *Servers) Volume(pool *berthv1.PoolAccess, spec *berthv1.VolumeSpec) *berthv1.VolumeAccess {
 	id := uuid.NewString()
-	v := &berthv1.VolumeAccess{Pool: pool, Volume: &berthv1.Volume{
+	v := &berthv1.VolumeAccess{Pool: pool, AllowQcow2: s.Qcow2, Volume: &berthv1.Volume{
 		Namespace: "default", Name: "v" + id[:8], Spec: spec, State: &berthv1.VolumeState{Id: id, Pool: pool.GetName(), SizeMib: spec.GetSizeMib()},
 	}}
 	if spec.GetEncrypted() {
@@ -219,7 +221,7 @@ func Main() {
 			select {}
 		}
 	}
-	n := &Node{ID: step.ID, Dir: step.Dir, servers: &Servers{}}
+	n := &Node{ID: step.ID, Dir: step.Dir, servers: &Servers{}, images: testImages{}}
 	n.servers.volumes.Store(order.GetAccess().GetVolume().GetName(), order.GetAccess())
 	n.Restart()
 	var err error

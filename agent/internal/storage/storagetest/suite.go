@@ -22,6 +22,8 @@ type Pool struct {
 	Access *berthv1.PoolAccess
 	// Snapshots, Lists and Fences enable the cases for these capabilities.
 	Snapshots, Lists, Fences bool
+	// Qcow2 makes the plain disks of all cases qcow2, and enables the cases for that format.
+	Qcow2 bool
 	// Quotas is set if the pool enforces the size of shared volumes.
 	Quotas bool
 	// OnlyThin is set if the pool refuses thick volumes.
@@ -68,6 +70,14 @@ func Run(t *testing.T, p Pool, slow func(testing.TB)) {
 		{"Fence", testFence, false, !p.Fences},
 		{"Encrypted", testEncrypted, false, false},
 		{"Crashes", testCrashes, false, false},
+		{"Qcow2Choice", testQcow2Choice, false, !p.Qcow2},
+		{"Qcow2Overlay", testQcow2Overlay, true, !p.Qcow2},
+		{"Qcow2InUse", testQcow2InUse, true, !p.Qcow2},
+		{"Qcow2Conversion", testQcow2Conversion, false, !p.Qcow2},
+		{"Qcow2Charges", testQcow2Charges, false, !p.Qcow2},
+		{"Qcow2Sparse", testQcow2Sparse, false, !p.Qcow2},
+		{"Qcow2Crashes", testQcow2Crashes, false, !p.Qcow2},
+		{"Memory", testMemory, true, !p.Qcow2},
 	} {
 		if c.skip {
 			continue
@@ -76,7 +86,7 @@ func Run(t *testing.T, p Pool, slow func(testing.TB)) {
 			if !c.quick {
 				slow(t)
 			}
-			c.run(t, &fixture{NewNode(t, &Servers{}, testImages{}), p})
+			c.run(t, &fixture{NewNode(t, &Servers{Qcow2: p.Qcow2}, testImages{}), p})
 		})
 	}
 }

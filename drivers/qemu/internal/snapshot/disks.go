@@ -122,6 +122,13 @@ func CheckComplete(ctx context.Context, mon *qmp.Monitor, writable, readOnly []D
 	return nil
 }
 
+// Has reports whether a disk has a snapshot.
+func Has(ctx context.Context, mon *qmp.Monitor, d Disk, tag string) (bool, error) {
+	sizes, err := stateSizes(ctx, mon, tag)
+	_, tagged := sizes[d.FormatNode]
+	return tagged, err
+}
+
 // Delete removes a snapshot from the disks that have it.
 func Delete(ctx context.Context, mon *qmp.Monitor, disks []Disk, tag string) error {
 	sizes, err := stateSizes(ctx, mon, tag)

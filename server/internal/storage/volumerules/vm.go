@@ -234,7 +234,7 @@ func (vm *VM) Describe(part *berthv1.VolumeSnapshot, own *berthv1.AllocSnapshot)
 	s, out := part.GetVm(), proto.CloneOf(own)
 	if part != nil {
 		out = &berthv1.AllocSnapshot{
-			Name: part.GetName(), Description: s.GetDescription(), Time: s.GetTime(), Consistent: s.GetConsistent(), Id: s.GetId(),
+			Name: part.GetName(), Description: s.GetDescription(), Time: s.GetTime(), Consistent: s.GetConsistent(), Memory: s.GetMemory(), Id: s.GetId(),
 			Volumes: slices.DeleteFunc(slices.Clone(s.GetVolumes()), func(p *berthv1.VMSnapshotVolume) bool { return vm.volume(p.GetVolumeId()) == nil }),
 		}
 	}

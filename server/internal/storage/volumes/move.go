@@ -120,7 +120,11 @@ func (m *Manager) relay(ctx context.Context, view *state.View, v, target *berthv
 	if err != nil {
 		return nil, err
 	}
-	from, err := m.openFor(ctx, view, v, berthv1.VolumeOrder_send, snapshot)
+	send := berthv1.VolumeOrder_send
+	if action == berthv1.VolumeOrder_receive_memory {
+		send = berthv1.VolumeOrder_send_memory
+	}
+	from, err := m.openFor(ctx, view, v, send, snapshot)
 	if err != nil {
 		return nil, err
 	}

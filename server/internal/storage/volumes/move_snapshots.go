@@ -35,6 +35,9 @@ func (m *Manager) copySnapshot(ctx context.Context, view *state.View, v *berthv1
 		to.Spec.SizeMib = size
 	}
 	result, err := m.relay(ctx, view, v, to, berthv1.VolumeOrder_overwrite, name)
+	if err == nil && next.GetVm().GetMemory() && volumerules.IsFirstPart(v, next) {
+		_, err = m.relay(ctx, view, v, to, berthv1.VolumeOrder_receive_memory, name)
+	}
 	if err != nil {
 		return err
 	}

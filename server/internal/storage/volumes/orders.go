@@ -23,6 +23,9 @@ import (
 // maxCandidates is the number of nodes among which nodeIn chooses.
 const maxCandidates = 16
 
+// qcow2Level is the feature level from which nodes may store disks as qcow2.
+const qcow2Level = 5
+
 // Stream exchanges frames with an agent. Close unblocks Send and Recv.
 type Stream interface {
 	Send(*berthv1.StreamFrame) error
@@ -244,6 +247,8 @@ func (m *Manager) cephAccess(view *state.View, name string, spec *berthv1.Storag
 func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.VolumeAccess, err error) {
 	access := &berthv1.VolumeAccess{Volume: copyOf(volumerules.Public(v), nil)}
 	access.Volume.Name = volumerules.Name(v)
+	// The size excludes the usual state volumes, which gain nothing from qcow2.
+	access.AllowQcow2 = view.FeatureLevel() >= qcow2Level && v.GetState().GetSizeMib() > berthv1.StateVolumeMiB
 	for _, s := range access.GetVolume().GetState().GetSnapshots() {
 		s.Name = volumerules.StoredName(s) // agents know a snapshot only by its name in the pool
 	}

@@ -68,7 +68,8 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 		definition = []byte{0} // does not decode, and equals no earlier definition that does
 	}
 	s := &berthv1.VMSnapshot{
-		Id: newSnapshotID(name), Description: q.GetDescription(), Consistent: q.GetConsistent(), Volumes: vm.Parts, Temporary: m.isReserved(name),
+		Id: newSnapshotID(name), Description: q.GetDescription(), Volumes: vm.Parts, Temporary: m.isReserved(name),
+		Memory: q.GetMemory(), Consistent: q.GetConsistent() && !q.GetMemory(), // a frozen guest would resume frozen
 		Job: vm.Alloc.GetJob(), JobVersion: vm.Alloc.GetJobVersion(), Task: vm.Task.GetName(), Definition: definition, Settings: settings,
 	}
 	reserved, size := make([]uint64, len(vm.Volumes)), 0
@@ -86,6 +87,9 @@ func (m *Manager) SnapshotVM(ctx context.Context, vm *volumerules.VM, q *berthv1
 			return problem.New(problem.Unsupported, "alloc_id", "volume %s is in storage pool %s, which has no snapshots", v.GetName(), v.GetState().GetPool()).
 				WithRemedy("move the volume to another pool, or create a backup, from which a clone can start too")
 		}
+	}
+	if s.GetMemory() {
+		reserved[0] += vm.Task.GetResources().GetMemoryMib()
 	}
 	first, err := m.operateVM(ctx, vm, s, func(_ *state.View, i int, v *berthv1.Volume) (*berthv1.VolumeOperation, error) {
 		if len(volumerules.VMSnapshotsOn(v)) >= maxVMSnapshots {
@@ -107,9 +111,10 @@ func noSpaceForVM(err error) error {
 		WithRemedy("delete snapshots or volumes and empty the recycle bin, or ask an operator for more space")
 }
 
-// RevertVM reverts the disks that a VM has in common with a snapshot, and restarts the VM.
-func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string, s *berthv1.VMSnapshot) error {
-	s = &berthv1.VMSnapshot{Id: s.GetId(), Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s)}
+// RevertVM reverts the disks that a VM has in common with a snapshot, and restarts the VM. With resume, the VM continues
+// from the snapshot's memory.
+func (m *Manager) RevertVM(ctx context.Context, vm *volumerules.VM, name string, s *berthv1.VMSnapshot, resume bool) error {
+	s = &berthv1.VMSnapshot{Id: s.GetId(), Job: vm.Alloc.GetJob(), Task: vm.Task.GetName(), OwnDisks: s.GetOwnDisks(), Volumes: vm.Shared(s), Memory: resume}
 	_, err := m.operateVM(ctx, vm, s, func(view *state.View, i int, v *berthv1.Volume) (_ *berthv1.VolumeOperation, err error) {
 		part := volumerules.PartOn(v, s)
 		if part == nil || v.GetStatus() == berthv1.Volume_deleting {

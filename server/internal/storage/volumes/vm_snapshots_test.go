@@ -136,7 +136,7 @@ func TestVMOperationsSurviveTheLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		vm.Reverted = &volumerules.Reverted{Spec: &berthv1.VM{Cpus: 1}, Returning: []string{vm.Parts[1].GetVolumeId()}, VMID: "vm-id"}
-		begin(func(ctx context.Context, m *Manager) error { return m.RevertVM(ctx, vm, "s", s) })
+		begin(func(ctx context.Context, m *Manager) error { return m.RevertVM(ctx, vm, "s", s, false) })
 		step(nil, true)
 		if step(&berthv1.VolumeResult{Unfinished: "the pool is full"}, true); !strings.Contains(stored(0).GetStatusReason(), "the pool is full") {
 			t.Errorf("the reason is %q", stored(0).GetStatusReason())

@@ -72,7 +72,6 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), hasSetting
     { params: { path, query: { task } } },
     polled(10_000),
   );
-  const volumes = alloc.assignment?.volumes.map((v) => v.name) ?? [];
   const running = !alloc.assignment?.stopped;
   const create = (
     <Action
@@ -95,7 +94,7 @@ export function Snapshots({ alloc, task, name: vm = allocName(alloc), hasSetting
     >
       <Field label="Name" name="name" required />
       <Field label="Description" name="description" />
-      {running && volumes.length === 0 && <Field label="Include memory" name="memory" type="checkbox" />}
+      {running && <Field label="Include memory" name="memory" type="checkbox" />}
       {running && <Field label="Freeze the file systems (needs the guest agent)" name="consistent" type="checkbox" />}
       <small>The snapshot has all writable disks of the VM at one instant, including those that are volumes.</small>
     </Action>
