@@ -100,7 +100,7 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	volumes, err := volume.New(filepath.Join(cfg.DataDir, "volumes"), cfg.HostVolumes, cfg.Logger)
+	volumes, err := volume.New(cfg.DataDir, cfg.HostVolumes, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}

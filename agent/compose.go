@@ -48,7 +48,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
-	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish).WithPools(a.pools).WithNetworks(a.network).WithDrains(a.withdraw)
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithPools(a.pools).WithNetworks(a.network).WithDrains(a.withdraw)
 	streams.WithPrefetcher(m).WithHostActions(a.hostActions()).WithDiagnostics(a.cfg.DataDir, a.cfg.RecentLog).WithCeph(a.ceph.Serve)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)

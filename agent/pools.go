@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/berthd/berth/agent/internal/core/session"
+	"github.com/berthd/berth/agent/internal/storage/directory"
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -33,7 +34,7 @@ func (a *Agent) newPools() *manager.Manager {
 }
 
 func (a *Agent) runStorage(ctx context.Context, wg *sync.WaitGroup) {
-	wg.Go(a.volumes.Resume)
+	wg.Go(directory.New(a.cfg.DataDir, a.log).ResumeDeletions)
 	wg.Go(func() { a.ceph.Run(ctx) })
 	wg.Go(func() { a.pools.Run(ctx) })
 	wg.Go(func() { a.pools.Controller(a.resources).Run(ctx) })

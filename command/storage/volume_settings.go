@@ -102,7 +102,15 @@ func (f *volumeFlags) apply(cmd *cobra.Command, spec *berthv1.VolumeSpec) (err e
 
 // VolumePlace describes where a volume in a pool is.
 func VolumePlace(v *berthv1.Volume) string {
-	return strings.TrimSuffix("pool "+v.GetState().GetPool()+" on node "+v.GetNodeName(), " on node ")
+	return strings.TrimSuffix("pool "+cmp.Or(v.GetState().GetPool(), berthv1.LocalStorage)+" on node "+v.GetNodeName(), " on node ")
+}
+
+// VolumeSize describes the size of a volume in a pool.
+func VolumeSize(v *berthv1.Volume) string {
+	if v.GetState().GetDirectory() {
+		return "no size limit"
+	}
+	return ui.MiB(v.GetSpec().GetSizeMib())
 }
 
 // changeVolume edits the settings of a volume in a pool, moves it if node is set, and prints the result.
@@ -121,7 +129,7 @@ func changeVolume(ctx context.Context, a *cli.App, c *client.Client, name, node 
 	if err != nil {
 		return err
 	}
-	return a.Report(v, "Volume %s has %s in %s.", name, ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
+	return a.Report(v, "Volume %s has %s in %s.", name, VolumeSize(v), VolumePlace(v))
 }
 
 func volumeUpdate(a *cli.App) *cobra.Command {

@@ -21,7 +21,7 @@ const volumeNodeUsage = "name or ID of the `node`, if several nodes have a volum
 // VolumeCommands returns `berth volume`.
 func VolumeCommands(a *cli.App) *cobra.Command {
 	return a.Group("volume", "Manage volumes (filesystems and disks that outlive jobs)",
-		"A volume with a size is in a storage pool. One without is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
+		"Volumes are in storage pools. One without a size is a directory on a node. Jobs run where their volumes are. Host volumes are declared in an agent's configuration.",
 		volumeCreate(a), volumeList(a), volumeStatus(a), volumeUpdate(a), volumeResize(a), volumeMove(a), volumeRename(a), volumeSnapshotCommands(a),
 		volumeDelete(a), volumeDeleteFiles(a), volumeRestore(a), volumePools(a), volumeFormatPool(a))
 }
@@ -31,7 +31,7 @@ func volumeCreate(a *cli.App) *cobra.Command {
 	var f volumeFlags
 	var cmd *cobra.Command
 	spec := &berthv1.VolumeSpec{}
-	cmd = a.Remote("create NAME", "Create a volume", "With a size or initial content, the volume is created in a storage pool. Otherwise it is an unlimited directory on a node.", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd = a.Remote("create NAME", "Create a volume", "Without a size or initial content, the volume is a directory in the pool local, which has no size limit.", func(ctx context.Context, c *client.Client, args []string) error {
 		if err := f.apply(cmd, spec); err != nil {
 			return err
 		}
@@ -46,15 +46,15 @@ func volumeCreate(a *cli.App) *cobra.Command {
 			return err
 		}
 		return a.Show(v, func() {
-			if v.GetSpec() != nil {
-				verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
-				a.Printf("%s volume %s with %s in %s.\n", verb, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), VolumePlace(v))
-				return
+			verb := map[bool]string{false: "Created", true: "Adopted"}[q.GetAdopt() != ""]
+			if size := v.GetSpec().GetSizeMib(); size > 0 {
+				a.Printf("%s volume %s with %s in %s.\n", verb, v.GetName(), ui.MiB(size), VolumePlace(v))
+			} else {
+				a.Printf("%s volume %s on node %s.\n", verb, v.GetName(), v.GetNodeName())
 			}
-			a.Printf("Created volume %s on node %s.\n", v.GetName(), v.GetNodeName())
 		})
 	})
-	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a pool, and in a cluster with one node")
+	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node` in a local pool (default: the one with the most space)")
 	cmd.Flags().StringVar(&q.Owner, "owner", "", "owner of the directory, as numeric `UID:GID`")
 	cmd.Flags().StringVar(&q.Mode, "mode", "", "`permissions` of the directory (default 0777, or 0700 with -owner)")
 	cmd.Flags().StringVar(&spec.Pool, "pool", "", "`name` of the storage pool (default: the default pool, or else local)")
@@ -65,7 +65,7 @@ func volumeCreate(a *cli.App) *cobra.Command {
 	cmd.Flags().StringVar(&spec.Clone, "clone", "", "copy this `source`: VOLUME or VOLUME@SNAPSHOT")
 	cmd.Flags().StringVar(&spec.Image, "image", "", "create a disk from the cluster image with this `name`")
 	cmd.Flags().StringVar(&spec.Restore, "from-backup", "", "restore this `backup`: VOLUME for the newest, or VOLUME@BACKUP")
-	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record, or the directory of this name that a deleted namespace has left")
+	cmd.Flags().StringVar(&q.Adopt, "adopt", "", "take over the data with this `ID`, which berth volume pools lists as having no record")
 	f.register(cmd)
 	return a.WithOutput(cmd)
 }
@@ -91,6 +91,8 @@ func PrintVolumes(a *cli.App, list []*berthv1.Volume) {
 			kind, x := cmp.Or(v.GetSpec().GetContent(), v.GetType()), v.GetState()
 			if v.GetSpec().GetShared() {
 				kind = "shared"
+			} else if x.GetDirectory() {
+				kind = "directory"
 			}
 			var users []string
 			for _, claim := range v.GetClaims() {
@@ -162,38 +164,23 @@ func printVolume(a *cli.App, v *berthv1.Volume) {
 
 func volumeDelete(a *cli.App) *cobra.Command {
 	var q berthv1.DeleteVolumeRequest
-	cmd := a.Remote("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume. A volume in a pool goes to the recycle bin for 7 days.", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := a.Remote("delete NAME", "Delete a named volume", "Fails while an allocation uses the volume. The volume stays in the recycle bin for 7 days.", func(ctx context.Context, c *client.Client, args []string) error {
 		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: q.GetNode()})
 		if err != nil {
 			return err
 		}
-		if v.GetSpec() != nil {
-			return deletePoolVolume(ctx, a, c.Volumes, v, &q)
-		}
-		if err := a.Confirm("Delete volume %s and its data on node %s?", v.GetName(), v.GetNodeName()); err != nil {
-			return err
-		}
-		q.Name, q.Node = v.GetName(), v.GetNodeId()
-		r, err := c.Volumes.DeleteVolume(ctx, &q)
-		if err != nil {
-			return err
-		}
-		if r.GetDataKept() {
-			a.Printf("Deleted the record of volume %s. Its data remains on node %s.\n", v.GetName(), v.GetNodeName())
-		} else {
-			a.Printf("Deleted volume %s.\n", v.GetName())
-		}
-		return nil
+		return deleteVolume(ctx, a, c.Volumes, v, &q)
 	})
 	cmd.Flags().StringVar(&q.Node, "node", "", volumeNodeUsage)
-	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the volume's record and leave its data on the node")
-	cmd.Flags().BoolVar(&q.Purge, "purge", false, "destroy a volume in a pool now, instead of moving it to the recycle bin")
+	cmd.Flags().BoolVar(&q.Force, "force", false, "ignore allocations on nodes that are down; with -purge, delete the record even if no node can reach the data")
+	cmd.Flags().BoolVar(&q.Purge, "purge", false, "destroy the volume now, instead of moving it to the recycle bin")
 	return a.WithYes(cmd)
 }
 
-func deletePoolVolume(ctx context.Context, a *cli.App, c berthv1.VolumeServiceClient, v *berthv1.Volume, q *berthv1.DeleteVolumeRequest) error {
+func deleteVolume(ctx context.Context, a *cli.App, c berthv1.VolumeServiceClient, v *berthv1.Volume, q *berthv1.DeleteVolumeRequest) error {
 	question := "Move volume %s to the recycle bin?"
-	if q.GetPurge() {
+	permanent := q.GetPurge() || v.GetSpec() == nil
+	if permanent {
 		question = "Permanently destroy volume %s and its snapshots?"
 	}
 	if err := a.Confirm(question, v.GetName()); err != nil {
@@ -207,7 +194,7 @@ func deletePoolVolume(ctx context.Context, a *cli.App, c berthv1.VolumeServiceCl
 		return err
 	case r.GetDataKept():
 		a.Printf("Deleted the record of volume %s. Its data remains in %s.\n", v.GetName(), VolumePlace(v))
-	case q.GetPurge() || v.GetStatus() == berthv1.Volume_creating:
+	case permanent || v.GetStatus() == berthv1.Volume_creating:
 		a.Printf("Deleted volume %s.\n", v.GetName())
 	default:
 		a.Suggestf(v.GetNamespace(), "Moved volume %s to the recycle bin. Undo with: %s %s\n", v.GetName(), problem.Command("berth volume restore"), v.GetName())

@@ -205,5 +205,5 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 			a.Warn([]string{"the backup does not record whether the original was encrypted; to encrypt the volume, purge it and restore again with -encrypted"})
 		}
 	}
-	return a.Report(v, "Restored backup %s as volume %s (%s, %s, in %s).", id, v.GetName(), ui.MiB(v.GetSpec().GetSizeMib()), encryption, storage.VolumePlace(v))
+	return a.Report(v, "Restored backup %s as volume %s (%s, %s, in %s).", id, v.GetName(), storage.VolumeSize(v), encryption, storage.VolumePlace(v))
 }

@@ -47,6 +47,7 @@ start_agent
 await "^$current ready$" berth node status -t '{{.feature_level}} {{.status}}' n1
 await '^2$' sh -c 'berth logs -all web | grep -c serving'
 [ "$level" -lt 2 ] || await 'start 2' berth logs db
+[ "$level" -lt 2 ] || await '^true$' berth volume status -t '{{.state.directory}}' data
 await '^1$' pgrep -c qemu-system
 await "^$(cat vm-id)$" running vm
 expect unchanged berth job run -wait 120s vm.hcl
@@ -56,6 +57,13 @@ berth operator snapshot restore -yes released.snap
 check_records
 refute newer berth var list
 await '^ready$' berth node status -t '{{.status}}' n1
+
+if [ "$level" -ge 2 ]; then
+	echo 'The directory is adopted again, and its task restarts with the data'
+	await '^ready true /' berth volume status -t '{{.status}} {{.state.directory}} {{.path}}' data
+	berth job restart db
+	await 'start 3' berth logs db
+fi
 
 echo "The VM's backups verify, and continue at a target"
 await . berth backup verify "$(cat vm-id)"

@@ -3,7 +3,6 @@ package apply
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -21,6 +20,9 @@ func VolumeObject(v *berthv1.Volume) *Object {
 	}
 	m := copyFields(&berthv1.VolumeManifest{Node: v.GetNodeName(), Owner: v.GetOwner(), Mode: v.GetMode()}, v.GetSpec())
 	m.Clone, m.Image, m.Restore = "", "", "" // the source may be gone
+	if v.GetState().GetDirectory() {
+		m.Pool, m.Content = "", "" // a directory has no choice
+	}
 	return &Object{
 		ID: ID{"volume", v.GetNamespace(), v.GetName()}, Spec: m, Stored: v,
 		Status: v.GetStatus().String(), Reason: v.GetStatusReason(), Ready: v.GetStatus() == berthv1.Volume_ready,
@@ -49,44 +51,20 @@ func (h volumes) list(ctx context.Context, namespace string) ([]*Object, error) 
 	})
 }
 
-var (
-	validOwner = regexp.MustCompile(`^(\d{1,9}:\d{1,9})?$`)
-	validMode  = regexp.MustCompile(`^0?[0-7]{0,4}$`)
-)
-
 func (h volumes) plan(ctx context.Context, c *Change, p *Plan) error {
 	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
 	switch {
-	case live.GetSpec() != nil || poolSpec(m) != nil:
+	case live == nil || live.GetSpec() != nil:
 		return h.planInPool(ctx, c, p)
-	case !validOwner.MatchString(m.GetOwner()): // otherwise only the agent would check these two
-		return problem.New(problem.Invalid, "owner", "invalid owner %q", m.GetOwner()).WithRemedy("use numeric IDs, such as 999:999")
-	case !validMode.MatchString(m.GetMode()):
-		return problem.New(problem.Invalid, "mode", "invalid mode %q", m.GetMode()).WithRemedy(`use octal permissions, such as "0750"`)
-	case live == nil:
-		c.compare()
-		_, err := h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: p.checkIn(c.Namespace), Name: c.Name, Node: m.GetNode(), DryRun: true})
-		if m.GetNode() == "" && problem.Is(err, problem.Invalid) && problem.From(err).Field == "node" {
-			return problem.From(err).WithRemedy("set node in this block; berth node status lists the nodes")
-		}
-		return err
+	case poolSpec(m) != nil: // the directory has yet to join a pool
+		return errImmutable(c, "pool")
 	case m.GetNode() != live.GetNodeName() && !strings.HasPrefix(live.GetNodeId(), m.GetNode()):
 		return errImmutable(c, "node")
-	case live.GetStatus() == berthv1.Volume_creating: // resume an interrupted creation
-		m.Node = live.GetNodeId()
-		c.Diff = []*berthv1.FieldDiff{{Kind: berthv1.FieldDiff_edited, Path: "status", Old: "creating", New: "ready"}}
 	}
 	return nil
 }
 
-func (h volumes) write(ctx context.Context, c *Change) error {
-	m := c.spec.(*berthv1.VolumeManifest)
-	if poolSpec(m) != nil {
-		return h.writeInPool(ctx, c, false)
-	}
-	_, err := h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Owner: m.GetOwner(), Mode: m.GetMode()})
-	return err
-}
+func (h volumes) write(ctx context.Context, c *Change) error { return h.writeInPool(ctx, c, false) }
 
 func (h volumes) delete(ctx context.Context, o *Object) error {
 	_, err := h.Volumes.DeleteVolume(ctx, &berthv1.DeleteVolumeRequest{Namespace: o.Namespace, Name: o.Name, Node: stored[*berthv1.Volume](o).GetNodeId()})

@@ -30,7 +30,7 @@ func copyFields[T proto.Message](to T, from proto.Message) T {
 	return to
 }
 
-// poolSpec returns the settings of a volume in a pool, or nil if the manifest declares a directory.
+// poolSpec returns the settings of a volume, or nil if the manifest has only an owner and a mode.
 func poolSpec(m *berthv1.VolumeManifest) *berthv1.VolumeSpec {
 	spec := copyFields(&berthv1.VolumeSpec{}, m)
 	if proto.Equal(spec, &berthv1.VolumeSpec{Owner: m.GetOwner(), Mode: m.GetMode()}) {
@@ -42,10 +42,7 @@ func poolSpec(m *berthv1.VolumeManifest) *berthv1.VolumeSpec {
 // planInPool plans a volume that is, or will be, in a pool.
 func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
-	if jobspec.ApplyDefaults(m); live != nil && live.GetSpec() == nil {
-		return errImmutable(c, "pool")
-	}
-	if live == nil && p.usesAsDisk(c.ID) {
+	if jobspec.ApplyDefaults(m); live == nil && p.usesAsDisk(c.ID) {
 		m.Content = cmp.Or(m.GetContent(), "disk")
 	}
 	if old := live.GetSpec(); old != nil { // what the block omits was decided at the creation
@@ -57,9 +54,11 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 			m.Node = live.GetNodeName()
 		}
 	}
+	if live.GetState().GetDirectory() && m.GetPool() == live.GetSpec().GetPool() && m.GetContent() == live.GetSpec().GetContent() {
+		m.Pool, m.Content, m.Owner, m.Mode = "", "", live.GetOwner(), live.GetMode() // old records lack the owner and the mode
+	}
 	c.compare()
-	spec := poolSpec(m)
-	if err := storagekind.CheckVolumeSpec(spec); err != nil {
+	if err := storagekind.CheckVolumeSpec(copyFields(&berthv1.VolumeSpec{}, m)); err != nil {
 		return err
 	}
 	if live == nil {
@@ -143,9 +142,11 @@ func (h volumes) writeInPool(ctx context.Context, c *Change, dryRun bool) (err e
 	defer cancel()
 	m, live := c.spec.(*berthv1.VolumeManifest), stored[*berthv1.Volume](c.Live)
 	if live == nil {
-		_, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Spec: poolSpec(m), DryRun: dryRun})
+		_, err = h.Volumes.CreateVolume(ctx, &berthv1.CreateVolumeRequest{
+			Namespace: c.Namespace, Name: c.Name, Node: m.GetNode(), Owner: m.GetOwner(), Mode: m.GetMode(), Spec: poolSpec(m), DryRun: dryRun,
+		})
 	} else {
-		q := &berthv1.UpdateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Spec: poolSpec(m), Previous: live.GetSpec(), DryRun: dryRun}
+		q := &berthv1.UpdateVolumeRequest{Namespace: c.Namespace, Name: c.Name, Spec: copyFields(&berthv1.VolumeSpec{}, m), Previous: live.GetSpec(), DryRun: dryRun}
 		if m.GetNode() != live.GetNodeName() {
 			q.Node = m.GetNode()
 		}

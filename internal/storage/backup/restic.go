@@ -133,6 +133,8 @@ type command struct {
 	stdout io.Writer
 	// uncached makes restic read everything from the repository.
 	uncached bool
+	// skipped, if not nil, lets a backup succeed without the files that were deleted while it ran.
+	skipped *skippedFiles
 }
 
 func (r *Repository) run(ctx context.Context, c command) error {
@@ -150,6 +152,9 @@ func (r *Repository) run(ctx context.Context, c command) error {
 	var stderr tail
 	cmd := exec.CommandContext(ctx, "restic", append(options, c.args...)...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = c.dir, append(slices.Clone(r.env), "RESTIC_REPOSITORY="+r.location(c.repository)), c.stdout, &stderr
+	if c.skipped != nil {
+		cmd.Stderr = io.MultiWriter(&stderr, c.skipped)
+	}
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, exitWait
 	// The kernel sends the death signal when the creating thread exits.
 	runtime.LockOSThread()
@@ -163,6 +168,7 @@ func (r *Repository) run(ctx context.Context, c command) error {
 		return feedErr
 	case errors.Is(err, exec.ErrNotFound):
 		return problem.New(problem.Unsupported, "", "restic is not installed on this node").WithRemedy("install restic 0.14 or later; %s", distro.Remedy(distro.Restic))
+	case cmd.ProcessState.ExitCode() == exitIncomplete && c.skipped.onlyVanished():
 	case err != nil:
 		return explain(r.location(c.repository), c.args[0], stderr.String(), err)
 	}

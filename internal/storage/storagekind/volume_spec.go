@@ -83,3 +83,6 @@ var backupID = resource.Pattern(`^[0-9a-f]{1,64}$`)
 
 // QuotaHandle is the key in VolumeState.handle that is set if the pool enforces the size of a shared volume.
 const QuotaHandle = "quota"
+
+// PathHandle is the key in VolumeState.handle that has the path of a directory on its node.
+const PathHandle = "path"

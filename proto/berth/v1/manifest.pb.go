@@ -490,10 +490,10 @@ func (x *VariableManifest) GetKeep() []string {
 }
 
 // VolumeManifest is a named volume. Without a size or initial content, it is a directory on a node,
-// which cannot be changed, only deleted.
+// which has no size limit.
 type VolumeManifest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name or ID of the node; optional in a cluster with one node.
+	// Name or ID of the node, in a local pool. Default: the node with the most space.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Owner of a new volume, as "UID:GID".
 	Owner string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -501,7 +501,7 @@ type VolumeManifest struct {
 	Mode string `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	// Storage pool of a volume with a size. Default: the default pool, or else "local". A change moves the volume.
 	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
-	// A volume can grow, but not shrink. Default: the size of the initial content.
+	// A volume can grow, but not shrink. Default: the size of the initial content. Without either, the volume is a directory.
 	SizeMib uint64 `protobuf:"varint,5,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
 	// "filesystem" for tasks, or "disk" for VMs. Default: "disk" with an image, otherwise "filesystem".
 	Content string `protobuf:"bytes,6,opt,name=content,proto3" json:"content,omitempty"`

@@ -216,7 +216,7 @@ type Node struct {
 	Drain *Drain `protobuf:"bytes,21,opt,name=drain,proto3" json:"drain,omitempty"`
 	// The automation that acts on the node. Absent if there is none.
 	Hold *NodeHold `protobuf:"bytes,110,opt,name=hold,proto3" json:"hold,omitempty"`
-	// Named volumes and host volumes that the agent found on the node.
+	// Host volumes, and the directories of earlier releases that have yet to join the pool "local".
 	Volumes []*Volume `protobuf:"bytes,40,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Persistent data on the node that no running allocation uses; at most 128 entries.
 	RetainedDisks []*RetainedDisk `protobuf:"bytes,35,rep,name=retained_disks,json=retainedDisks,proto3" json:"retained_disks,omitempty"`

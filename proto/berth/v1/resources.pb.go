@@ -999,7 +999,7 @@ type VolumeGrant struct {
 	Name      string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// "single-writer", "shared" or "read-only".
 	Access string `protobuf:"bytes,3,opt,name=access,proto3" json:"access,omitempty"`
-	// Pool of the volume. Empty: a directory on the node.
+	// Pool of the volume. Empty: a host volume, or a directory that was claimed before it joined a pool.
 	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
 	// As VolumeSpec.shared.
 	Shared        bool `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`

@@ -1254,8 +1254,12 @@ type VolumeState struct {
 	BackupDueTime *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=backup_due_time,json=backupDueTime,proto3" json:"backup_due_time,omitempty"`
 	// The policy that applies, and its origin: "own", "project", or "vm" for a disk that its VM's backups
 	// include. Only reads of the API set them.
-	BackupPolicy  *BackupPolicy `protobuf:"bytes,230,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
-	BackupOrigin  string        `protobuf:"bytes,231,opt,name=backup_origin,json=backupOrigin,proto3" json:"backup_origin,omitempty"`
+	BackupPolicy *BackupPolicy `protobuf:"bytes,230,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
+	BackupOrigin string        `protobuf:"bytes,231,opt,name=backup_origin,json=backupOrigin,proto3" json:"backup_origin,omitempty"`
+	// The volume is a directory in the pool "local", and has no size.
+	Directory bool `protobuf:"varint,250,opt,name=directory,proto3" json:"directory,omitempty"`
+	// The measured usage of a directory, rounded up. It counts against the quota.
+	ChargedMib    uint64 `protobuf:"varint,251,opt,name=charged_mib,json=chargedMib,proto3" json:"charged_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1589,6 +1593,20 @@ func (x *VolumeState) GetBackupOrigin() string {
 		return x.BackupOrigin
 	}
 	return ""
+}
+
+func (x *VolumeState) GetDirectory() bool {
+	if x != nil {
+		return x.Directory
+	}
+	return false
+}
+
+func (x *VolumeState) GetChargedMib() uint64 {
+	if x != nil {
+		return x.ChargedMib
+	}
+	return 0
 }
 
 // VolumeOperation is an unfinished change of a volume's data.
@@ -2264,7 +2282,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xdf\x0e\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xac\x0f\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2317,7 +2335,10 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\rsnapshot_time\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\fsnapshotTime\x12B\n" +
 	"\x0fbackup_due_time\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\rbackupDueTime\x12<\n" +
 	"\rbackup_policy\x18\xe6\x01 \x01(\v2\x16.berth.v1.BackupPolicyR\fbackupPolicy\x12$\n" +
-	"\rbackup_origin\x18\xe7\x01 \x01(\tR\fbackupOrigin\x1a9\n" +
+	"\rbackup_origin\x18\xe7\x01 \x01(\tR\fbackupOrigin\x12#\n" +
+	"\tdirectory\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\tdirectory\x12&\n" +
+	"\vcharged_mib\x18\xfb\x01 \x01(\x04B\x04\xf0\xe0\x18\x05R\n" +
+	"chargedMib\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +

@@ -29,13 +29,13 @@ type Volume_Status int32
 const (
 	// The volume can be claimed.
 	Volume_ready Volume_Status = 0
-	// The name is reserved and the agent has not reported the volume yet.
+	// The name is reserved, and the data does not exist yet.
 	Volume_creating Volume_Status = 1
 	// The volume is being deleted and accepts no new claims.
 	Volume_deleting Volume_Status = 2
-	// The node is down or cannot find the directory.
+	// No node can reach the data.
 	Volume_unavailable Volume_Status = 3
-	// Another node has a volume of the same name, which jobs use instead.
+	// Jobs cannot use this directory of an earlier release, because another volume or namespace has its name.
 	Volume_conflict Volume_Status = 4
 	// A backup is being restored over the volume's content. Only reads of the API set it.
 	Volume_restoring Volume_Status = 5
@@ -144,7 +144,7 @@ func (VolumeChanged_Action) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_volume_proto_rawDescGZIP(), []int{9, 0}
 }
 
-// Volume is a directory on one node, or a filesystem or disk in a storage pool. It outlives the jobs that use it.
+// Volume is a filesystem, a disk or a directory in a storage pool, or a host volume. It outlives the jobs that use it.
 type Volume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for a host volume, which every namespace can mount.
@@ -156,25 +156,25 @@ type Volume struct {
 	NodeName     string        `protobuf:"bytes,5,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	Status       Volume_Status `protobuf:"varint,6,opt,name=status,proto3,enum=berth.v1.Volume_Status" json:"status,omitempty"`
 	StatusReason string        `protobuf:"bytes,7,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
-	// Directory on the node.
+	// Where a directory or a host volume is stored on the node.
 	Path string `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
 	// Only read-only claims are allowed.
 	ReadOnly   bool                   `protobuf:"varint,9,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	// Allocations that use the volume. Set by GetVolume and ListVolumes.
 	Claims []*VolumeClaim `protobuf:"bytes,11,rep,name=claims,proto3" json:"claims,omitempty"`
-	// Present while the leader is responsible for finishing the creation or deletion.
+	// An earlier release's unfinished creation or deletion of a directory.
 	Intent         *VolumeIntent `protobuf:"bytes,12,opt,name=intent,proto3" json:"intent,omitempty"`
 	CreateRevision uint64        `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64        `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	// Set for a volume in a pool. Its node is empty if the pool is shared.
+	// Absent for a host volume, and for a directory whose node has yet to be upgraded. The node is empty if the pool is shared.
 	Spec  *VolumeSpec  `protobuf:"bytes,13,opt,name=spec,proto3" json:"spec,omitempty"`
 	State *VolumeState `protobuf:"bytes,14,opt,name=state,proto3" json:"state,omitempty"`
-	// As in CreateVolumeRequest, for a volume without a pool. Empty if it is older than these fields.
+	// As in CreateVolumeRequest, for a directory. Empty if it is older than these fields.
 	Owner string `protobuf:"bytes,15,opt,name=owner,proto3" json:"owner,omitempty"`
 	Mode  string `protobuf:"bytes,16,opt,name=mode,proto3" json:"mode,omitempty"`
 	// The node's directory may hold the data of a deleted namespace of the same name. Jobs cannot use
-	// it until an operator takes it over.
+	// it. It becomes data without a record when the node is upgraded.
 	Unowned bool `protobuf:"varint,300,opt,name=unowned,proto3" json:"unowned,omitempty"`
 	// In a node's report: the Namespace.id that is recorded with the directory, if any.
 	NamespaceId   string `protobuf:"bytes,301,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
@@ -778,7 +778,7 @@ func (x *GetVolumeRequest) GetConsistent() bool {
 type CreateVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Name or ID of the node; optional in a cluster with one node.
+	// Name or ID of the node, in a local pool. Default: the node with the most space.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	// Owner of the directory as "UID:GID"; empty means the agent's user.
 	Owner string `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -788,7 +788,7 @@ type CreateVolumeRequest struct {
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Validate and authorize, but write nothing.
 	DryRun bool `protobuf:"varint,20,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	// Create the volume in a pool, with a size.
+	// The pool, the size and other settings.
 	Spec *VolumeSpec `protobuf:"bytes,21,opt,name=spec,proto3" json:"spec,omitempty"`
 	// Instead of allocating space, take over the data with this ID, which PoolUsage.unknown_ids lists.
 	// It needs the capability "storage" in every namespace.
@@ -798,8 +798,7 @@ type CreateVolumeRequest struct {
 	RestoreSettings bool `protobuf:"varint,40,opt,name=restore_settings,json=restoreSettings,proto3" json:"restore_settings,omitempty"`
 	// With spec.restore: do not encrypt the volume, even if the original was encrypted.
 	Decrypt bool `protobuf:"varint,41,opt,name=decrypt,proto3" json:"decrypt,omitempty"`
-	// Set by the servers in the order to an agent, and ignored in requests: the Namespace.id to record
-	// with the directory, and the Job.namespace_id of the jobs that may mount it.
+	// Ignored. Earlier releases set these two in the order to an agent.
 	NamespaceId    string `protobuf:"bytes,300,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
 	JobNamespaceId string `protobuf:"bytes,301,opt,name=job_namespace_id,json=jobNamespaceId,proto3" json:"job_namespace_id,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -926,11 +925,11 @@ type DeleteVolumeRequest struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Name or ID of the node; required when several nodes have a volume of this name.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	// If the node is down or was removed, delete the record and leave the data on the node.
+	// Ignore the claims on nodes that are down. With purge, delete the record even if no node can reach the data.
 	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	// Namespace; empty means "default".
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Destroy a volume in a pool immediately, instead of moving it to the recycle bin.
+	// Destroy the volume immediately, instead of moving it to the recycle bin.
 	Purge         bool `protobuf:"varint,4,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1047,8 +1046,8 @@ func (x *DeleteVolumeResponse) GetDataKept() bool {
 	return false
 }
 
-// VolumeChanged is the log entry for a step in creating or deleting a named volume. The
-// operation completes when the node reports its new list of volumes.
+// VolumeChanged is the log entry that changes the record of a directory that is not in a pool, as earlier
+// releases created them. Such a record follows the node's list of volumes.
 type VolumeChanged struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Action    VolumeChanged_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=berth.v1.VolumeChanged_Action" json:"action,omitempty"`
@@ -1056,7 +1055,9 @@ type VolumeChanged struct {
 	Name      string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	NodeId    string                 `protobuf:"bytes,4,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// For create and delete: the leader finishes the change if the call is interrupted.
-	Intent        *VolumeIntent `protobuf:"bytes,5,opt,name=intent,proto3" json:"intent,omitempty"`
+	Intent *VolumeIntent `protobuf:"bytes,5,opt,name=intent,proto3" json:"intent,omitempty"`
+	// Instead of the action: make the directory a volume in the pool "local", with this ID.
+	AdoptedId     string `protobuf:"bytes,6,opt,name=adopted_id,json=adoptedId,proto3" json:"adopted_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1124,6 +1125,13 @@ func (x *VolumeChanged) GetIntent() *VolumeIntent {
 		return x.Intent
 	}
 	return nil
+}
+
+func (x *VolumeChanged) GetAdoptedId() string {
+	if x != nil {
+		return x.AdoptedId
+	}
+	return ""
 }
 
 // UpdateVolumeRequest holds the new settings of a volume in a pool.
@@ -2044,13 +2052,15 @@ const file_berth_v1_volume_proto_rawDesc = "" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1a\n" +
 	"\x05purge\x18\x04 \x01(\bB\x04\xf0\xe0\x18\x03R\x05purge\"3\n" +
 	"\x14DeleteVolumeResponse\x12\x1b\n" +
-	"\tdata_kept\x18\x01 \x01(\bR\bdataKept\"\x81\x02\n" +
+	"\tdata_kept\x18\x01 \x01(\bR\bdataKept\"\xa6\x02\n" +
 	"\rVolumeChanged\x126\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1e.berth.v1.VolumeChanged.ActionR\x06action\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x17\n" +
 	"\anode_id\x18\x04 \x01(\tR\x06nodeId\x124\n" +
-	"\x06intent\x18\x05 \x01(\v2\x16.berth.v1.VolumeIntentB\x04\xf0\xe0\x18\x03R\x06intent\"7\n" +
+	"\x06intent\x18\x05 \x01(\v2\x16.berth.v1.VolumeIntentB\x04\xf0\xe0\x18\x03R\x06intent\x12#\n" +
+	"\n" +
+	"adopted_id\x18\x06 \x01(\tB\x04\xf0\xe0\x18\x05R\tadoptedId\"7\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06create\x10\x00\x12\n" +

@@ -47,9 +47,9 @@ type VolumeServiceClient interface {
 	ListVolumes(ctx context.Context, in *ListVolumesRequest, opts ...grpc.CallOption) (*ListVolumesResponse, error)
 	// GetVolume returns a volume and its claims.
 	GetVolume(ctx context.Context, in *GetVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
-	// CreateVolume creates an empty named volume on a node.
+	// CreateVolume creates a volume. Without a size or initial content, it is a directory on one node.
 	CreateVolume(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
-	// DeleteVolume deletes a named volume and its data. It fails while the volume is claimed.
+	// DeleteVolume moves a named volume to the recycle bin. It fails while the volume is claimed.
 	DeleteVolume(ctx context.Context, in *DeleteVolumeRequest, opts ...grpc.CallOption) (*DeleteVolumeResponse, error)
 	// ListPools lists the storage pools with their current usage. A local pool has one entry per node.
 	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error)
@@ -255,9 +255,9 @@ type VolumeServiceServer interface {
 	ListVolumes(context.Context, *ListVolumesRequest) (*ListVolumesResponse, error)
 	// GetVolume returns a volume and its claims.
 	GetVolume(context.Context, *GetVolumeRequest) (*Volume, error)
-	// CreateVolume creates an empty named volume on a node.
+	// CreateVolume creates a volume. Without a size or initial content, it is a directory on one node.
 	CreateVolume(context.Context, *CreateVolumeRequest) (*Volume, error)
-	// DeleteVolume deletes a named volume and its data. It fails while the volume is claimed.
+	// DeleteVolume moves a named volume to the recycle bin. It fails while the volume is claimed.
 	DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeResponse, error)
 	// ListPools lists the storage pools with their current usage. A local pool has one entry per node.
 	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error)

@@ -94,6 +94,11 @@ const (
 	VolumeOrder_send_memory VolumeOrder_Action = 211
 	// Store the chunks that follow the order as the VM memory of an existing snapshot.
 	VolumeOrder_receive_memory VolumeOrder_Action = 212
+	// Store the directory that an earlier release created for the volume's name under the volume's ID. The node
+	// keeps reporting the name.
+	VolumeOrder_adopt_directory VolumeOrder_Action = 250
+	// Stop reporting the volume's name. A directory that was not adopted is kept under the volume's ID.
+	VolumeOrder_release_directory VolumeOrder_Action = 251
 )
 
 // Enum value maps for VolumeOrder_Action.
@@ -134,6 +139,8 @@ var (
 		141: "delete_files",
 		211: "send_memory",
 		212: "receive_memory",
+		250: "adopt_directory",
+		251: "release_directory",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":             0,
@@ -171,6 +178,8 @@ var (
 		"delete_files":      141,
 		"send_memory":       211,
 		"receive_memory":    212,
+		"adopt_directory":   250,
+		"release_directory": 251,
 	}
 )
 
@@ -1044,8 +1053,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1f\n" +
 	"\vallow_qcow2\x18\x04 \x01(\bR\n" +
-	"allowQcow2\"\xe8\n" +
-	"\n" +
+	"allowQcow2\"\x96\v\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -1064,7 +1072,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x05paths\x18\x8c\x01 \x03(\tR\x05paths\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9e\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x04\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -1106,7 +1114,9 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\brestrict\x10\x8c\x01\x12\x11\n" +
 	"\fdelete_files\x10\x8d\x01\x12\x10\n" +
 	"\vsend_memory\x10\xd3\x01\x12\x13\n" +
-	"\x0ereceive_memory\x10\xd4\x01\"\xdd\x05\n" +
+	"\x0ereceive_memory\x10\xd4\x01\x12\x14\n" +
+	"\x0fadopt_directory\x10\xfa\x01\x12\x16\n" +
+	"\x11release_directory\x10\xfb\x01\"\xdd\x05\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +

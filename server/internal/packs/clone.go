@@ -46,7 +46,7 @@ func (d *deployment) planCopies(ctx context.Context) (missing []volumeCopy, _ er
 		return nil, err
 	}
 	for _, c := range copies {
-		if c.from.GetSpec() == nil {
+		if c.from.GetSpec().GetSizeMib() == 0 {
 			return nil, problem.New(problem.Unsupported, "data", "volume %q is a directory, which cannot be cloned", c.from.GetName()).
 				WithRemedy("clone without the data, and restore a backup")
 		}

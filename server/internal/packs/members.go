@@ -140,7 +140,7 @@ func (s *session) instanceVolumes(ctx context.Context, source string) (objects [
 		if err != nil {
 			return nil, err
 		}
-		if _, err := strconv.ParseUint(strings.TrimPrefix(v.GetName(), prefix+"-"), 10, 32); err == nil && v.GetSpec() != nil {
+		if _, err := strconv.ParseUint(strings.TrimPrefix(v.GetName(), prefix+"-"), 10, 32); err == nil && v.GetSpec().GetSizeMib() > 0 {
 			objects = append(objects, apply.VolumeObject(v))
 		}
 	}

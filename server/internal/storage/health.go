@@ -30,6 +30,7 @@ func (a *Service) health() feature.HealthSource {
 			addVolume(r, v, usage.UsedMiB)
 			addFullVolume(r, v, usage)
 			addRestore(r, v)
+			a.addUnadopted(r, v)
 		}
 	}}
 }
@@ -78,7 +79,7 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 	case status == berthv1.Volume_unavailable:
 		add("data", "is unavailable", v.GetStatusReason(), true)
 	case status == berthv1.Volume_conflict:
-		add("conflict", "has a namesake on another node", v.GetStatusReason(), false)
+		add("conflict", "has the name of another volume", v.GetStatusReason(), false)
 	}
 	for _, w := range x.GetWriters() {
 		if w.GetFault() != "" {
@@ -98,6 +99,19 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 		add("size", "holds more than its size", fmt.Sprintf("%d of %d MiB are in use", usedMiB, size), false)
 	} else if v.GetSpec().GetShared() && usedMiB == 0 && r.Leading < measureGrace {
 		r.Add(feature.Problem{Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "size", Settling: true})
+	}
+}
+
+// addUnadopted reports a directory of an earlier release that an upgraded node cannot add to its pool.
+func (a *Service) addUnadopted(r *feature.Report, v *berthv1.Volume) {
+	if v.GetSpec() != nil {
+		return
+	}
+	if err := a.Volumes.AdoptionError(v); err != nil {
+		r.Add(feature.Problem{
+			Kind: "volume", Namespace: v.GetNamespace(), Name: v.GetName(), Check: "adoption", Summary: "cannot join the pool " + volumerules.LocalPool, Cause: err.Error(),
+			NextStep: feature.Command("volume status", v.GetNamespace(), v.GetName()),
+		})
 	}
 }
 

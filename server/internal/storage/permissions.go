@@ -10,7 +10,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/security/acl"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 var permissions = permit.Rules{
@@ -19,7 +18,7 @@ var permissions = permit.Rules{
 	"VolumeService/FormatPool":           permit.InCluster(acl.ClusterWrite),
 	"VolumeService/GetVolume":            permit.InNamespace(acl.Read),
 	"VolumeService/CreateVolume":         creatingVolume(),
-	"VolumeService/DeleteVolume":         deletingVolume(),
+	"VolumeService/DeleteVolume":         permit.InNamespace(acl.Storage),
 	"VolumeService/UpdateVolume":         permit.InNamespace(acl.Storage),
 	"VolumeService/DeleteVolumeFiles":    permit.InNamespace(acl.Storage).Transfer(),
 	"VolumeService/RenameVolume":         permit.InNamespace(acl.Storage),
@@ -47,17 +46,6 @@ func creatingVolume() permit.Rule {
 			}
 		}
 		return one.Check(ctx, c, req)
-	})
-}
-
-// deletingVolume is the rule of DeleteVolume. An unowned volume does not belong to its namespace.
-func deletingVolume() permit.Rule {
-	return permit.Checked(acl.Storage, func(_ context.Context, c permit.Call, req proto.Message) error {
-		namespace := permit.NamespaceOf(req)
-		if err := c.Require(acl.Storage, namespace, ""); err != nil || volumerules.Unowned(c.View(), namespace, permit.FieldOf(req, "name").Get()) == nil {
-			return err
-		}
-		return c.Require(acl.Storage, rpc.AnyNamespace, "")
 	})
 }
 

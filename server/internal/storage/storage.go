@@ -21,8 +21,7 @@ type Service struct {
 	// Settings and RecoverVM must be set before the service is used.
 	Settings VMSettings
 	// RecoverVM takes a deleted VM out of the recycle bin.
-	RecoverVM   func(ctx context.Context, namespace, name, id string) (warnings []string, _ error)
-	volumeLocks volumeLocks
+	RecoverVM func(ctx context.Context, namespace, name, id string) (warnings []string, _ error)
 }
 
 // New returns the feature, and starts nothing.
@@ -46,7 +45,7 @@ func (a *Service) Feature() feature.Feature {
 			berthv1.RegisterVolumeServiceServer(r, a.VolumeServer())
 			berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
 		},
-		Loops: map[string]func(context.Context){"volumes": a.RunVolumes},
+		Loops: map[string]func(context.Context){"volumes": a.Volumes.Run},
 		Admission: []feature.Step{
 			{Phase: feature.Inject, On: feature.OpSubmit, Run: addStateVolumes},
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(checkVolumeContents)},

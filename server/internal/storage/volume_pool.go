@@ -6,8 +6,6 @@ import (
 	"iter"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/berthd/berth/internal/packs/packkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -45,33 +43,6 @@ func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 		v.State.SizeWarning = volumerules.SizeWarning(s.a.Store.View(), v, v.GetState().GetUsedMib())
 	}
 	return v
-}
-
-func (s volumeService) createInPool(ctx context.Context, view *state.View, q *berthv1.CreateVolumeRequest) (*berthv1.Volume, error) {
-	spec := proto.CloneOf(cmp.Or(q.GetSpec(), &berthv1.VolumeSpec{}))
-	spec.Owner, spec.Mode = cmp.Or(spec.GetOwner(), q.GetOwner()), cmp.Or(spec.GetMode(), q.GetMode())
-	node, err := optionalNode(view, q.GetNode())
-	if err != nil {
-		return nil, err
-	}
-	if err = checkVolumeCount(ctx, view, q.GetNamespace()); err == nil && !q.GetDryRun() {
-		err = s.a.LimitShare(ctx, q.GetNamespace())
-	}
-	if err != nil {
-		return nil, err
-	}
-	if q.GetAdopt() != "" {
-		return s.describe(s.a.Volumes.Adopt(ctx, q.GetNamespace(), q.GetName(), q.GetAdopt(), spec, node, q.GetDryRun()))
-	}
-	if spec.GetRestore() != "" {
-		spec, err = s.a.Volumes.RestoreSpec(ctx, q.GetNamespace(), spec, volumes.RestoreOptions{
-			AllSettings: q.GetRestoreSettings(), Decrypt: q.GetDecrypt(), OnNode: node != nil, Admin: rpc.PermissionsOf(ctx).ManagesAllData(),
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	return s.describe(s.a.Volumes.Create(ctx, q.GetNamespace(), q.GetName(), spec, node, q.GetDryRun()))
 }
 
 func checkVolumeCount(ctx context.Context, view *state.View, namespace string) error {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
@@ -88,6 +89,9 @@ func hostVolumes(view *state.View) (all []*berthv1.Volume) {
 func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 	if v = proto.CloneOf(volumerules.Public(v)); v.GetSpec() == nil {
 		v.Claims = view.VolumeClaims(v)
+	}
+	if volumerules.IsDirectory(v) {
+		v.Path, v.Owner, v.Mode = v.GetState().GetHandle()[storagekind.PathHandle], v.GetSpec().GetOwner(), v.GetSpec().GetMode()
 	}
 	for _, c := range volumerules.Claims(view, v) {
 		v.Claims = append(v.Claims, &berthv1.VolumeClaim{

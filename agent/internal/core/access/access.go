@@ -35,7 +35,6 @@ type Server struct {
 	allocs  Allocs
 	disks   Copies
 	devices Devices
-	volumes *volumeOrders
 	pools   *manager.Manager
 	log     *slog.Logger
 
@@ -140,7 +139,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 	case *berthv1.StreamOrder_ReadFile:
 		return s.readFile(ctx, o.ReadFile, out)
 	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume, *berthv1.StreamOrder_RenameVolume:
-		return s.volumes.serve(order)
+		return problem.New(problem.Unsupported, "", "the node's agent is newer than the servers, which therefore cannot create, rename or delete its directories").
+			WithRemedy("upgrade all servers")
 	case *berthv1.StreamOrder_Volume:
 		return s.servePool(ctx, o.Volume, out, in)
 	case *berthv1.StreamOrder_Ceph:

@@ -121,7 +121,7 @@ func (a *attachment) save() (err error) {
 func (a *attachment) stack() *stack.Stack {
 	v := a.volume
 	s := &stack.Stack{Dir: a.Use.Dir, Device: a.Device, Bytes: v.bytes(), ReadOnly: a.Use.ReadOnly, Thick: v.image.Thick}
-	s.Directory, s.Confined = v.isShared(), a.Users == nil
+	s.Directory, s.Confined = v.isTree(), a.Users == nil
 	if v.spec.GetEncrypted() {
 		s.Key = v.access.GetKey()
 	}

@@ -70,7 +70,7 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 	if err != nil {
 		return nil, err
 	}
-	content := backup.Content{SizeMiB: max(uint64(v.bytes()>>20), v.state.GetOversizeMib()), Sparse: order.GetSparse(), Inherited: order.GetInheritedPolicy()}
+	content := backup.Content{SizeMiB: max(uint64(v.bytes()>>20), v.state.GetOversizeMib(), v.state.GetChargedMib()), Sparse: order.GetSparse(), Inherited: order.GetInheritedPolicy()}
 	if b, err := m.backUpThroughVM(ctx, r, v, content); !errors.Is(err, errNotTracked) {
 		return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{b}}, err
 	}

@@ -32,7 +32,7 @@ type recipe struct {
 
 // build creates a volume atomically. It never changes a complete volume. The caller holds its lock.
 func (m *Manager) build(ctx context.Context, v *volume, r recipe) (*berthv1.VolumeResult, error) {
-	if v.bytes() <= 0 {
+	if v.bytes() <= 0 && !v.isDirectory() {
 		return nil, problem.New(problem.Invalid, "size", "the volume has no size")
 	}
 	if r.allocate == nil {

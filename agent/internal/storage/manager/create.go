@@ -61,7 +61,7 @@ func (m *Manager) fill(ctx context.Context, v *volume, write func(path string) e
 	if v.isDisk() {
 		return m.fillDevice(ctx, v, write)
 	}
-	uid, gid, mode, err := Permissions(v.spec.GetOwner(), v.spec.GetMode())
+	uid, gid, mode, err := permissions(v.spec.GetOwner(), v.spec.GetMode())
 	if err != nil {
 		return nil, err
 	}
@@ -120,8 +120,8 @@ func (a *attachment) writeHeader(ctx context.Context) error {
 	return a.stack().WriteHeader(ctx)
 }
 
-// Permissions parses the owner and mode of a new volume. Without an owner, uid and gid are -1.
-func Permissions(owner, mode string) (uid, gid int, bits uint32, err error) {
+// permissions parses the owner and mode of a new volume. Without an owner, uid and gid are -1.
+func permissions(owner, mode string) (uid, gid int, bits uint32, err error) {
 	uid, gid, fallback := -1, -1, "0777"
 	if owner != "" {
 		user, group, _ := strings.Cut(owner, ":")
@@ -141,6 +141,9 @@ func Permissions(owner, mode string) (uid, gid int, bits uint32, err error) {
 
 // fit sets a missing size to that of the initial content, and refuses a volume that is too small.
 func (v *volume) fit(bytes int64, what string) error {
+	if v.isDirectory() {
+		return nil
+	}
 	needed := bytesize.CeilMiB(bytes)
 	if v.bytes() == 0 {
 		return v.setSize(needed)

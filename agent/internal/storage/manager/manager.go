@@ -137,7 +137,9 @@ func (m *Manager) resolve(access *berthv1.VolumeAccess) (*volume, error) {
 		return nil, problem.New(problem.Invalid, "state.id", "invalid volume ID %.80q", v.state.GetId())
 	}
 	var err error
-	if v.backend, err = m.backend(access.GetPool(), v.isShared()); err != nil {
+	if v.isDirectory() {
+		v.backend = m.directories()
+	} else if v.backend, err = m.backend(access.GetPool(), v.isShared()); err != nil {
 		return nil, err
 	}
 	v.key = access.GetPool().GetName() + "." + v.state.GetId()

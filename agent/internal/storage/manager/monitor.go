@@ -73,7 +73,7 @@ func (m *Manager) isDue(a *attachment) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w := m.watches[a.name()]
-	return w == nil || !a.volume.isShared() || len(a.Users) == 0 || a.Lost != "" || time.Since(w.monitored) >= sharedInterval
+	return w == nil || !a.volume.isTree() || len(a.Users) == 0 || a.Lost != "" || time.Since(w.monitored) >= sharedInterval
 }
 
 func (m *Manager) monitor(ctx context.Context, seen *attachment) {
@@ -119,7 +119,7 @@ func (m *Manager) inspect(ctx context.Context, a *attachment, periodic bool) {
 	var usage storage.Usage
 	var err error
 	a.stack().RotateLog()
-	if !a.volume.isDisk() {
+	if !a.volume.isDisk() && !a.volume.isDirectory() {
 		usage, err = a.stack().Check()
 	}
 	if errors.Is(err, storage.ErrLost) {

@@ -251,7 +251,7 @@ func (m *Manager) complete(ctx context.Context, a *attachment) error {
 	if err := m.reportNode(ctx, a); err != nil {
 		return err
 	}
-	if !a.volume.isDisk() {
+	if !a.volume.isDisk() && !a.volume.isDirectory() {
 		if err := a.stack().OpenForMount(ctx); err != nil {
 			return err
 		}
@@ -283,6 +283,9 @@ func (m *Manager) prepareStart(ctx context.Context, a *attachment) error {
 
 func (a *attachment) opened(c Claim) (Opened, error) {
 	v := a.volume
+	if v.isDirectory() {
+		return Opened{Dir: a.Device.Path}, nil
+	}
 	if !v.isDisk() {
 		return Opened{Dir: a.stack().Mountpoint()}, nil
 	}

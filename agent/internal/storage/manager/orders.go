@@ -55,6 +55,9 @@ func (m *Manager) serve(ctx context.Context, order *berthv1.VolumeOrder, stream 
 	if err != nil {
 		return nil, err
 	}
+	if v.isDirectory() {
+		return m.serveDirectory(ctx, v, order, stream)
+	}
 	switch order.GetAction() {
 	case berthv1.VolumeOrder_create:
 		return m.create(ctx, v, order, stream)

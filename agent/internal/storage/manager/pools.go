@@ -238,6 +238,11 @@ func (m *Manager) probeOrder(ctx context.Context, access *berthv1.PoolAccess) (*
 		if lister, ok := backend.(storage.Lister); ok && err == nil {
 			result.VolumeIds, err = lister.List(ctx)
 		}
+		if access.GetName() == localPool && err == nil {
+			var ids []string
+			ids, err = m.directories().List(ctx)
+			result.VolumeIds = append(result.VolumeIds, ids...)
+		}
 		return result, err
 	})
 	if err != nil || access.GetCephfs() == "" {

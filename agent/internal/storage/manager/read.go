@@ -52,6 +52,9 @@ func (m *Manager) SnapshotReader(ctx context.Context, order *berthv1.VolumeOrder
 // read attaches a snapshot, or a temporary one, for the duration of f. Without snapshots, it attaches
 // the volume itself, which must not be in use.
 func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f func(*attachment) error) error {
+	if v.isDirectory() { // a copy would be no more consistent than the files themselves
+		return m.do(ctx, v.readLock(), func() error { return m.withAttachment(ctx, v, v.readLock(), storage.Use{ReadOnly: true}, f) })
+	}
 	backend, ok := v.backend.(storage.Snapshotter)
 	if !ok || s.Name == "" && m.readsInPlace(v) {
 		return m.readDetached(ctx, v, f)

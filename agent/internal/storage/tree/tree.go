@@ -1,4 +1,4 @@
-// Package tree mounts, copies and measures the directory trees of shared volumes.
+// Package tree mounts, copies and measures the directory trees of shared volumes and of volumes without a size.
 //
 // Tenants control a tree's content, and can change it from other nodes at any time. The agent therefore
 // reaches into a tree only through a Confined mount, on which the kernel follows no symbolic link and
@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
@@ -44,7 +43,7 @@ func Bind(dir, target string, flags uintptr) error {
 		err = unix.Statfs(target, &st)
 	}
 	if err == nil && flags&unix.MS_NOSYMFOLLOW != 0 && st.Flags&stNoSymfollow == 0 { // older kernels ignore the flag
-		err = problem.New(problem.Unsupported, "", "shared volumes need Linux 5.10 or later")
+		err = problem.New(problem.Unsupported, "", "reading the files of a volume needs Linux 5.10 or later")
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("restricting the volume's mount: %w", err), Unbind(target))
@@ -89,10 +88,7 @@ func pipeTar(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	tar := func(args ...string) *exec.Cmd {
-		return exec.CommandContext(ctx, "tar", append([]string{"--file=-", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=user.*"}, args...)...)
-	}
-	pack, unpack := tar("--create", "--sparse", "-C", from, "."), tar("--extract", "--same-owner", "--same-permissions", "-C", to)
+	pack, unpack := tarCommand(ctx, "--create", "--sparse", "-C", from, "."), tarCommand(ctx, "--extract", "--same-owner", "--same-permissions", "-C", to)
 	pack.Stdout, unpack.Stdin = w, r
 	packed := make(chan error, 1)
 	go func() {

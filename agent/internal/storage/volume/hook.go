@@ -3,7 +3,6 @@ package volume
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -86,9 +85,6 @@ func (m *Manager) claim(alloc string, claims []*berthv1.VolumeGrant) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, c := range claims {
-		if filepath.Join(m.root, c.GetNamespace(), c.GetName()) == m.deleting {
-			return fmt.Errorf("%s is being deleted", c.Describe())
-		}
 		if other := m.holder(alloc, func(held *berthv1.VolumeGrant) bool { return conflict(c, held) }); other != "" {
 			return fmt.Errorf("waiting for allocation %s to release %s", other, c.Describe())
 		}
@@ -166,32 +162,27 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 }
 
 // rootOf returns the directory of any claimed volume, and checks it unless the task is running.
-func (m *Manager) rootOf(ctx context.Context, t *hook.Task, claim *berthv1.VolumeGrant, running bool) (string, error) {
-	if claim.GetPool() != "" {
+func (m *Manager) rootOf(ctx context.Context, t *hook.Task, claim *berthv1.VolumeGrant, running bool) (source string, err error) {
+	switch {
+	case claim.GetPool() != "":
 		return m.poolDir(ctx, t, claim, running)
+	case claim.GetNamespace() == "":
+		if source, err = m.hostPath(claim); err == nil && !running {
+			err = m.probe(ctx, source)
+		}
+	default: // the claim is older than the directory's place in a pool
+		if source, err = m.directories.UnadoptedPath(claim.GetNamespace(), claim.GetName(), t.Job.GetNamespaceId()); source == "" && err == nil {
+			return m.poolDir(ctx, t, claim, running)
+		}
 	}
-	source, err := m.source(claim)
-	if running {
-		return source, nil // the task has its mount, even if the configuration has changed
-	}
-	if err == nil {
-		err = m.probe(ctx, source)
-	}
-	// A restored snapshot assigns allocations before the servers have seen the node's volumes.
-	if err == nil && claim.GetNamespace() != "" && !readOwner(source).admits(t.Job.GetNamespaceId()) {
-		err = errors.New("its data belongs to another namespace of this name")
-	}
-	if err != nil {
+	if err != nil && !running { // a running task has its mount, even if the configuration has changed
 		return "", fmt.Errorf("%s is unavailable: %w", claim.Describe(), err)
 	}
 	return source, nil
 }
 
-// source returns the directory of a claimed volume that is not in a pool.
-func (m *Manager) source(claim *berthv1.VolumeGrant) (string, error) {
-	if claim.GetNamespace() != "" {
-		return m.path(claim.GetNamespace(), claim.GetName())
-	}
+// hostPath returns the directory of a host volume.
+func (m *Manager) hostPath(claim *berthv1.VolumeGrant) (string, error) {
 	i := slices.IndexFunc(m.hosts, func(v *berthv1.Volume) bool { return v.GetName() == claim.GetName() })
 	switch {
 	case i < 0:

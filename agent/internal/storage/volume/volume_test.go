@@ -1,7 +1,7 @@
 package volume
 
 import (
-	"fmt"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -35,20 +35,14 @@ func mounting(alloc, kind, access string) *hook.Task {
 }
 
 func TestWriterUnknownToServersKeepsItsClaim(t *testing.T) {
-	m := newManager(t, nil)
-	if err := m.Create(&berthv1.CreateVolumeRequest{Namespace: "default", Name: "data"}); err != nil {
-		t.Fatal(err)
-	}
-	old, next := mounting("old", "named", ""), mounting("next", "named", "shared")
+	m := newManager(t, map[string]string{"data": t.TempDir()})
+	old, next := mounting("old", "host", ""), mounting("next", "host", "shared")
 	m.Recover(t.Context(), old)
 	if _, err := m.Setup(t.Context(), next); !hook.IsTransient(err) {
 		t.Errorf("second writer: %v, want a transient error", err)
 	}
-	if err := m.Delete(&berthv1.DeleteVolumeRequest{Namespace: "default", Name: "data"}); !problem.Is(err, problem.Conflict) {
-		t.Errorf("deleting a mounted volume: %v", err)
-	}
-	result, err := m.Setup(t.Context(), mounting("reader", "named", "read-only"))
-	if want := (drivers.Mount{Source: m.List()[0].GetPath(), Destination: "/data", ReadOnly: true}); err != nil || result.Mounts[0] != want {
+	result, err := m.Setup(t.Context(), mounting("reader", "host", "read-only"))
+	if want := (drivers.Mount{Source: m.hosts[0].GetPath(), Destination: "/data", ReadOnly: true}); err != nil || result.Mounts[0] != want {
 		t.Errorf("reader: %v, %v", result, err)
 	}
 	m.Teardown(t.Context(), &old.Alloc)
@@ -82,21 +76,6 @@ func TestMissingDirectoryIsNotCreated(t *testing.T) {
 }
 
 func TestInvalidInput(t *testing.T) {
-	m := newManager(t, nil)
-	for _, q := range []*berthv1.CreateVolumeRequest{
-		{Namespace: "default", Name: ".."}, {Namespace: "a/b", Name: "x"}, {Name: "x"},
-		{Namespace: "default", Name: "x", Owner: "postgres"}, {Namespace: "default", Name: "x", Mode: "0999"},
-	} {
-		if err := m.Create(q); !problem.Is(err, problem.Invalid) {
-			t.Errorf("%v: %v", q, err)
-		}
-	}
-	for i := range berthv1.MaxNodeVolumes {
-		os.MkdirAll(filepath.Join(m.root, "default", fmt.Sprint(i)), 0o700)
-	}
-	if err := m.Create(&berthv1.CreateVolumeRequest{Namespace: "default", Name: "x"}); !problem.Is(err, problem.Exhausted) {
-		t.Errorf("above the limit: %v", err)
-	}
 	for name, path := range map[string]string{"a b": "/srv", "data": "srv:ro"} {
 		if _, err := parseHosts(map[string]string{name: path}); err == nil {
 			t.Errorf("host volume %q = %q was accepted", name, path)
@@ -104,27 +83,14 @@ func TestInvalidInput(t *testing.T) {
 	}
 }
 
-func TestDirectoryKeepsItsOwner(t *testing.T) {
-	m := newManager(t, nil)
-	check := func(err error, owner string, mounts bool) {
-		t.Helper()
-		task := mounting("a", "named", "") // of the first namespace with the name
-		_, refused := m.Setup(t.Context(), task)
-		if got := m.List()[0].GetNamespaceId(); err != nil || got != owner || (refused == nil) != mounts {
-			t.Fatalf("%v: the owner is %q, want %q; mounting: %v", err, got, owner, refused)
-		}
-		m.Teardown(t.Context(), &task.Alloc)
-	}
-	if err := m.Create(&berthv1.CreateVolumeRequest{Namespace: "default", Name: "new", NamespaceId: "b", JobNamespaceId: "b"}); err != nil {
+func TestDirectoryOfAnEarlierRelease(t *testing.T) {
+	dataDir := t.TempDir()
+	m, err := New(dataDir, nil, slog.New(slog.DiscardHandler))
+	dir := filepath.Join(dataDir, "volumes", "default", "data")
+	if err := errors.Join(err, os.MkdirAll(dir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	check(m.Rename(&berthv1.RenameVolumeRequest{Namespace: "default", Name: "new", NewName: "data"}), "b", false)
-	q := &berthv1.CreateVolumeRequest{Namespace: "default", Name: "data", NamespaceId: "a"}
-	check(m.Create(q), "b", false)
-	q.Adopt = "data"
-	check(m.Create(q), "a", true)
-	err := m.Delete(&berthv1.DeleteVolumeRequest{Namespace: "default", Name: "data"})
-	if left, _ := os.ReadDir(filepath.Join(m.root, "default")); err != nil || len(left) > 0 {
-		t.Errorf("%v: left %v", err, left)
+	if result, err := m.Setup(t.Context(), mounting("a", "named", "")); err != nil || result.Mounts[0].Source != dir || len(m.List()) != 1 {
+		t.Errorf("mounted %v of %v: %v", result, m.List(), err)
 	}
 }

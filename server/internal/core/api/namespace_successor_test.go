@@ -226,14 +226,10 @@ func TestSuccessorInheritsNoVolumeOfAReturningNode(t *testing.T) {
 		wantStatus("interns", berthv1.Volume_conflict)
 		const create, adopt = `{"namespace":"interns","name":"data"}`, `{"namespace":"interns","name":"data","adopt":"data","spec":{}}`
 		tenant := c.token("operator:interns")
-		c.rest(c.admin, "POST", "/v1/volumes", create).contains(t, 409, "-node n1 -adopt data data")
+		c.rest(c.admin, "POST", "/v1/volumes", create).contains(t, 409, "already exists")
 		c.rest(tenant, "POST", "/v1/volumes", adopt).want(t, 403)
 		c.rest(tenant, "DELETE", "/v1/volumes/data?namespace=interns", "").want(t, 403)
-		c.leader.agent = func(string, *berthv1.StreamOrder) (Stream, error) {
-			return newFakeAgent(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Done{Done: true}}), nil
-		}
-		c.must("POST", "/v1/volumes", adopt)
-		wantStatus("interns", berthv1.Volume_ready)
+		c.rest(c.admin, "GET", "/v1/volumes/data?namespace=interns", "").contains(t, 200, "data without a record")
 	})
 }
 

@@ -1,14 +1,26 @@
 package api
 
 import (
+	"slices"
 	"testing"
+
+	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 func TestUnsizedVolumeCannotEscapeAQuota(t *testing.T) {
 	c := newVMCluster(t)
+	c.update(func(tx *state.Tx) {
+		tx.SetFeatureLevel(volumerules.DirectoryLevel)
+		for _, n := range slices.Collect(tx.Nodes("")) {
+			n = proto.CloneOf(n)
+			n.FeatureLevel = volumerules.DirectoryLevel
+			tx.PutNode(n)
+		}
+	})
 	create := func(caller string, status int) {
 		t.Helper()
 		c.rest(c.tokens[caller], "POST", "/v1/volumes", `{"name": "v", "namespace": "shop", "dry_run": true}`).contains(t, status, "")

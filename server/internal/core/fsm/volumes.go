@@ -9,15 +9,20 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// Each node's disk is the source of truth for its volumes, and the volume table follows the node's
-// reports. Only an intent makes an agent delete data. Restoring a snapshot drops all intents, so it
-// cannot lose a volume.
+// Releases up to feature level 4 kept directories outside the pools, and their records follow the nodes' reports.
+// This file replays the logs of those releases, and keeps such records until the leader has converted them.
 
 func (a *applier) changeVolume(cmd *berthv1.VolumeChanged) error {
 	stored := a.Volume(cmd.GetNamespace(), cmd.GetName(), cmd.GetNodeId())
 	switch action := cmd.GetAction(); {
 	case stored.GetSpec() != nil:
 		return problem.New(problem.Exists, "name", "volume %q already exists in a pool", cmd.GetName()).WithRemedy("choose another name")
+	case cmd.GetAdoptedId() != "":
+		if stored == nil || stored.GetStatus() == berthv1.Volume_conflict || stored.GetUnowned() || volumerules.Find(a, cmd.GetNamespace(), cmd.GetName()) != nil {
+			return problem.New(problem.Conflict, "name", "the record of the directory %q has changed", cmd.GetName())
+		}
+		a.replacePoolVolume(stored, volumerules.AdoptDirectory(stored, cmd.GetAdoptedId(), a.VolumeClaims(stored)))
+		a.deductVolumes()
 	case action == berthv1.VolumeChanged_create:
 		if err := a.reserveVolume(cmd, stored); err != nil {
 			return err
@@ -91,17 +96,19 @@ func (a *applier) setVolumeStatus(v *berthv1.Volume, status berthv1.Volume_Statu
 	}))
 }
 
+const conflictRemedy = "; once its node is upgraded, berth volume pools lists it as data without a record"
+
 // admitVolume marks a volume ready, unless it is unowned or its name is in service on another node.
 func (a *applier) admitVolume(v *berthv1.Volume) {
 	if v.GetUnowned() {
-		a.setVolumeStatus(v, berthv1.Volume_conflict, "the data may belong to a deleted namespace of this name; "+volumerules.UnownedRemedy(v))
+		a.setVolumeStatus(v, berthv1.Volume_conflict, "the data may belong to a deleted namespace of this name"+conflictRemedy)
 		return
 	}
 	taken := slices.ContainsFunc(slices.Collect(a.VolumesNamed(v.GetNamespace(), v.GetName())), func(other *berthv1.Volume) bool {
 		return other.GetNodeId() != v.GetNodeId() && inService(other)
 	})
 	if taken {
-		a.setVolumeStatus(v, berthv1.Volume_conflict, "another node had a volume of this name; to use this copy, delete the other and run berth volume create on this node")
+		a.setVolumeStatus(v, berthv1.Volume_conflict, "another node had a volume of this name"+conflictRemedy)
 		return
 	}
 	a.setVolumeStatus(v, berthv1.Volume_ready, "")

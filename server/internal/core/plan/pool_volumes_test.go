@@ -75,13 +75,6 @@ func withStorage(t *testing.T, fences bool, test func(*cluster, *storage)) {
 		defer wg.Wait()
 		defer cancel()
 		wg.Go(func() { s.Run(ctx) })
-		wg.Go(func() { // stands in for the controller in package api
-			for ; ctx.Err() == nil; time.Sleep(time.Second) {
-				for v := range c.store.View().Volumes("") {
-					s.Reconcile(ctx, v.GetNamespace(), v.GetName())
-				}
-			}
-		})
 		test(c, s)
 	})
 }

@@ -40,7 +40,8 @@ func splitByVolume(view *state.View, namespace string, sets []*askSet) (out []*a
 			continue
 		}
 		writes := slices.ContainsFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool {
-			shared := volumerules.Find(view, namespace, volumerules.GrantOf(r, namespace, 0).GetName()).GetSpec().GetShared()
+			v := volumerules.Find(view, namespace, volumerules.GrantOf(r, namespace, 0).GetName())
+			shared := v.GetSpec().GetShared() || volumerules.IsDirectory(v) && !v.GetSpec().GetFollow()
 			return r.GetAccess() != berthv1.AccessReadOnly && (!shared || r.GetAccess() != berthv1.AccessShared)
 		})
 		var byFreedom [anywhere + 1][]*askSet // a freer instance must not take the only node that another can use

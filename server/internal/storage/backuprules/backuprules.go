@@ -140,7 +140,7 @@ func disposable(job *berthv1.Job, g *berthv1.Group) bool {
 func (r *Resolver) Volume(v *berthv1.Volume) Effective {
 	block := v.GetSpec().GetBackup()
 	switch {
-	case v.GetSpec() == nil: // a directory cannot be backed up
+	case v.GetSpec() == nil: // a directory cannot be backed up until it has joined a pool
 		if project := r.project(v.GetNamespace()); !project.Scheduled() {
 			return project
 		}

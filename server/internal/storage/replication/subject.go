@@ -46,6 +46,8 @@ func (u *unit) subject() (x subject, err error) {
 		switch {
 		case v.GetSpec().GetShared():
 			return x, problem.New(problem.Unsupported, "", "volume %s is shared, and only block volumes replicate", v.GetName())
+		case state.GetDirectory():
+			return x, problem.New(problem.Unsupported, "", "volume %s is a directory, and only block volumes replicate", v.GetName())
 		case state.GetPool() != x.pool:
 			return x, problem.New(problem.Conflict, "", "volume %s is in storage pool %s, and not in %s", v.GetName(), state.GetPool(), x.pool).WithRemedy("move it")
 		case state.GetVm() != "" && u.spec.GetVm() == "":

@@ -11,7 +11,6 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // Claimant is an instance that is about to be placed.
@@ -75,11 +74,13 @@ func Bind(s State, c *Claimant, request *berthv1.VolumeRequest) *Binding {
 	switch {
 	case c.Gang && b.Grant.GetShared() && b.Grant.GetAccess() == berthv1.AccessSingleWriter:
 		err = problem.New(problem.Unsupported, "", "a gang cannot be the single writer of volume %s", b.Grant.GetName()).WithRemedy(`set access = "shared"`)
-	case c.Gang && !b.Grant.GetShared() && (b.Grant.GetAccess() != berthv1.AccessReadOnly || b.Volume == nil):
+	case c.Gang && !b.Grant.GetShared() && !IsDirectory(b.Volume) && (b.Grant.GetAccess() != berthv1.AccessReadOnly || b.Volume == nil):
 		err = problem.New(problem.Unsupported, "", "a gang cannot write to volume %s, which is in a pool", b.Grant.GetName()).
 			WithRemedy(`set access = "read-only", or use a volume that was created with -shared`)
 	case b.Volume.GetState().GetVm() != "" && b.Volume.GetState().GetVm() != c.Alloc.GetJob():
 		err = problem.New(problem.Conflict, "", "volume %s is a disk of vm %q", b.Grant.GetName(), b.Volume.GetState().GetVm()).WithRemedy("set another source")
+	case IsDirectory(b.Volume) && request.GetPerInstance() != nil:
+		err = problem.New(problem.Exists, "", "volume %s exists, but has no size", b.Grant.GetName()).WithRemedy("set another source, or delete the volume")
 	case b.Volume == nil:
 		err = b.create(request.GetPerInstance())
 	default:
@@ -172,7 +173,7 @@ func (b *Binding) follow(c *Claimant) error {
 	if err := Immovable(b.s, v); err != nil {
 		return err
 	}
-	b.NodeID, b.NeedsMiB = "", b.spec.GetSizeMib()+footprint.Snapshots(v)
+	b.NodeID, b.NeedsMiB = "", spaceToMove(v, b.spec.GetSizeMib())
 	return nil
 }
 
@@ -198,6 +199,7 @@ func (b *Binding) checkClaims(c *Claimant) error {
 		sameNode.NodeId = held.Alloc.GetNodeId()
 		switch node := b.s.Node(held.Alloc.GetNodeId()); {
 		case held.Alloc.GetId() == c.Ignored || !held.excludesOn(b.Volume, Claim{c.Alloc, b.Grant.GetAccess()}):
+		case IsDirectory(b.Volume) && held.Alloc.GetNodeId() == b.NodeID: // the node's own accounting decides, and can preempt
 		case Silent(node) && b.NodeID == "":
 			if err := b.takeOver(c, held, node); err != nil {
 				return err
@@ -255,6 +257,8 @@ func (b *Binding) Refuses(nodeID string) string {
 		return "volume " + b.Grant.GetName() + " is leaving the node"
 	case len(b.Volume.GetState().GetSnapshots()) > 0 && b.s.Node(nodeID).AgentFeatureLevel() < VMSnapshotLevel:
 		return "the node's agent is too old to receive the snapshots of volume " + b.Grant.GetName()
+	case IsDirectory(b.Volume) && !HasDirectories(b.s.Node(nodeID)):
+		return "the node's agent is too old to receive the directory " + b.Grant.GetName()
 	case HasLeftover(b.Volume, Place{b.Grant.GetPool(), nodeID}):
 		return "an old copy of volume " + b.Grant.GetName() + " is being destroyed on the node"
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // The kinds of content.
@@ -43,6 +42,8 @@ func CloneSource(s State, namespace string, spec *berthv1.VolumeSpec) (*berthv1.
 	switch {
 	case source == nil || source.GetStatus() != berthv1.Volume_ready:
 		return nil, "", problem.New(problem.NotFound, "clone", "volume %q does not exist in a pool, or is not ready", name).WithRemedy("see %s", problem.Command("berth volume list"))
+	case IsDirectory(source):
+		return nil, "", NeedsSize(source, "be cloned")
 	case snapshot == "" && source.GetState().GetStandby():
 		return nil, "", problem.New(problem.Conflict, "clone", "volume %s is a standby copy, which may be incomplete", name).
 			WithRemedy("clone a snapshot, or run %s %s", problem.Command("berth replication rehearse"), source.GetState().GetReplication())
@@ -188,11 +189,11 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 	if copyMiB := next.GetState().GetCopyMib(); s.FeatureLevel() >= JobDiskLevel { // a namespace at its quota must still get its backups
 		growth -= copyMiB - min(copyMiB, stored.GetState().GetCopyMib())
 	}
-	if err := cmp.Or(checkShared(s, stored, next), checkQuota(s, namespace, growth)); err != nil {
+	if err := cmp.Or(checkDirectory(s, stored, next), checkShared(s, stored, next), checkQuota(s, namespace, growth)); err != nil {
 		return err
 	}
 	if move := next.GetState().GetMove(); move != nil && stored.GetState().GetMove() == nil {
-		place, mib = PlaceOfCopy(move), Size(next)+footprint.Snapshots(next)
+		place, mib = PlaceOfCopy(move), spaceToMove(next, Size(next))
 	}
 	if mib == 0 {
 		return nil

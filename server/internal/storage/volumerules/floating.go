@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // A local volume is usually created before the job that uses it, so the servers choose its node without
@@ -33,7 +32,7 @@ func (b *Binding) movesCold(c *Claimant) bool {
 // Float lets the instance run on any node with space for the volume, if the volume is floating.
 func (b *Binding) Float() {
 	if b.Floating {
-		b.NodeID, b.NeedsMiB, b.copy = "", b.spec.GetSizeMib()+footprint.Snapshots(b.Volume), &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_offline}
+		b.NodeID, b.NeedsMiB, b.copy = "", spaceToMove(b.Volume, b.spec.GetSizeMib()), &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_offline}
 	}
 }
 

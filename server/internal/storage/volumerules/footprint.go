@@ -13,8 +13,8 @@ import (
 // temporary copies and retained disks count against quotas.
 const AccountingLevel = 4
 
-// Footprint is footprint.Of.
-func Footprint(v *berthv1.Volume) uint64 { return footprint.Of(v) }
+// Footprint returns the space with which a volume counts against quotas.
+func Footprint(v *berthv1.Volume) uint64 { return footprint.Of(v) + v.GetState().GetChargedMib() }
 
 // requested returns the space that a change asks for. The measured size of a snapshot is not a request:
 // the snapshot exists, so it is recorded even if it exceeds a limit.

@@ -114,7 +114,7 @@ func Claims(s State, v *berthv1.Volume) (claims []Claim) {
 		}
 		for row := range s.AllocRowsByNode(node) {
 			grant := row.Assignment().Volume(v.GetNamespace(), v.GetName())
-			if grant.GetPool() != "" && row.HoldsGrant() && WriterOf(v, row.ID().String()).GetFenceTime() == nil {
+			if ClaimsInPool(grant, v) && row.HoldsGrant() && WriterOf(v, row.ID().String()).GetFenceTime() == nil {
 				if a := row.Alloc(); !stranded(s, v, a) {
 					claims = append(claims, Claim{a, grant.GetAccess()})
 				}

@@ -45,7 +45,7 @@ func (m *Manager) Adopt(ctx context.Context, namespace, name, id string, spec *b
 		return nil, err
 	}
 	v := volumerules.New(namespace, name, id, spec, node)
-	found, err := m.order(ctx, view, v, "", &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_inspect})
+	found, err := m.inspectUnknown(ctx, view, v)
 	if problem.Is(err, problem.NotFound) {
 		return nil, errNoData(spec.GetPool(), id)
 	} else if err != nil {

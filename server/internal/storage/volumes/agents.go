@@ -75,7 +75,7 @@ func (m *Manager) tryOpen(ctx context.Context, q *berthv1.OpenVolumeRequest) (*b
 	a := view.Alloc(q.GetAllocId())
 	v := volumerules.Find(view, a.GetNamespace(), q.GetName())
 	grant := a.GetAssignment().Volume(a.GetNamespace(), q.GetName())
-	switch holds := grant.GetPool() != "" || volumerules.WriterOf(v, q.GetAllocId()) != nil; {
+	switch holds := volumerules.ClaimsInPool(grant, v) || volumerules.WriterOf(v, q.GetAllocId()) != nil; {
 	case a == nil || a.GetNodeId() != q.GetNodeId() || a.Ended() || !holds:
 		return nil, problem.New(problem.Denied, "name", "no allocation %.40s on this node has a claim on volume %.80q", q.GetAllocId(), q.GetName())
 	case v == nil:

@@ -69,7 +69,7 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 		return nil, err
 	}
 	v := volumerules.New(namespace, name, uuid.NewString(), spec, node)
-	v.State.Floating = !pinned && node != nil
+	v.State.Floating, v.State.Directory = !pinned && node != nil, WantsDirectory(spec)
 	if err := volumerules.CheckChange(view, nil, v); err != nil || dryRun {
 		return v, err
 	}
@@ -108,6 +108,12 @@ func (m *Manager) CreationError(v *berthv1.Volume) error {
 func (m *Manager) complete(namespace string, spec *berthv1.VolumeSpec, node *berthv1.Node) (*berthv1.Node, error) {
 	view, least := m.cfg.Store.View(), uint64(0)
 	switch {
+	case WantsDirectory(spec):
+		if err := volumerules.CheckDirectorySpec(spec); err != nil {
+			return nil, err
+		}
+		spec.Pool = volumerules.LocalPool
+		return node, m.checkTarget(view, namespace, spec)
 	case spec.GetClone() != "":
 		sized := spec.GetSizeMib() > 0
 		source, err := volumerules.InheritFromClone(view, namespace, spec)
@@ -233,6 +239,9 @@ func (m *Manager) Delete(ctx context.Context, v *berthv1.Volume, purge, force bo
 	if err == nil && restoring {
 		m.interrupt(v)
 	}
+	if err == nil && !purge && volumerules.IsDirectory(v) {
+		m.relabel(ctx, v) // frees the name on its node
+	}
 	if err != nil || !purge {
 		return false, err
 	}
@@ -331,7 +340,7 @@ func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string, f
 	if err := m.disown(ctx, restored); err != nil { // Delete tries again
 		m.cfg.Log.Warn("a deleted VM still lists a restored volume", slog.String("namespace", v.GetNamespace()), slog.String("volume", restored.GetName()), slog.Any("error", err))
 	}
-	if renamed {
+	if renamed || volumerules.IsDirectory(restored) {
 		m.relabel(ctx, restored)
 	}
 	return restored, nil

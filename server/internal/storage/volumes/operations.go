@@ -122,6 +122,9 @@ func checkOperation(view *state.View, v *berthv1.Volume, op *berthv1.VolumeOpera
 	if err := checkIdle(v); err != nil {
 		return err
 	}
+	if volumerules.IsDirectory(v) {
+		return volumerules.NeedsSize(v, "have snapshots")
+	}
 	exists := volumerules.SnapshotOf(v, op.GetName()) != nil
 	switch action := op.GetAction(); {
 	case action == berthv1.VolumeOperation_update:

@@ -57,10 +57,15 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 		if pool, err := volumerules.UsablePool(view, namespace, settings.GetPool()); err != nil || o.OnNode && !pool.Local() {
 			settings.Pool = ""
 		}
+		if ofDirectory(backup) && spec.GetSizeMib() > 0 { // a directory had no choice
+			settings.Pool = ""
+		}
 		spec = withSettings(spec, settings, target, projectBackup(view, namespace))
 	}
 	spec.Restore, spec.Encrypted = backup.GetVolume()+"@"+backup.GetId(), !o.Decrypt && (spec.GetEncrypted() || settings.GetEncrypted())
-	spec.SizeMib, spec.Content = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib()), cmp.Or(spec.GetContent(), backup.GetContent())
+	if spec.Content = cmp.Or(spec.GetContent(), backup.GetContent()); !ofDirectory(backup) {
+		spec.SizeMib = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib())
+	}
 	switch {
 	case spec.GetShared() && spec.GetEncrypted():
 		return nil, problem.New(problem.Invalid, "shared", "the backup is of an encrypted volume, and a shared volume cannot be encrypted").
@@ -71,6 +76,11 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 		return nil, problem.New(problem.Invalid, "size", "the initial content needs %d MiB", backup.GetSizeMib()).WithRemedy("omit the size, or raise it")
 	}
 	return spec, nil
+}
+
+// ofDirectory reports whether a backup is of a volume without a size. Without a new size, it is restored as such.
+func ofDirectory(b *berthv1.VolumeBackup) bool {
+	return b.GetContent() == volumerules.Filesystem && b.GetSettings().GetPool() == volumerules.LocalPool && b.GetSettings().GetSizeMib() == 0
 }
 
 // resolveRestore copies the ID and the encryption of its backup to a per-instance volume. The placement that

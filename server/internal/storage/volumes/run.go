@@ -16,13 +16,15 @@ import (
 )
 
 const (
+	// volumeWorkers allows for orders that copy a volume or wait for a hung pool.
+	volumeWorkers = 64
 	// writerWorkers allows for fences that each wait for a lease.
 	writerWorkers = 64
 	targetWorkers = 8
 	resync        = 10 * time.Minute
 )
 
-// Run runs the controllers for writers, targets, pools and usage until ctx is cancelled. The leader runs
+// Run runs the controllers for volumes, writers, targets, pools and usage until ctx is cancelled. The leader runs
 // it in each term.
 func (m *Manager) Run(ctx context.Context) {
 	m.renewed.Clear()
@@ -39,10 +41,36 @@ func (m *Manager) Run(ctx context.Context) {
 		}.Run},
 	}
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){m.writerController().Run, targets.Run, usage.Run, pools.Run} {
+	for _, run := range []func(context.Context){m.volumeController().Run, m.writerController().Run, m.adoptionController().Run, targets.Run, usage.Run, pools.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()
+}
+
+func (m *Manager) volumeController() *controller.Controller[controller.Key] {
+	addInPool := func(v *berthv1.Volume, add func(controller.Key)) {
+		if v.GetSpec() != nil {
+			add(controller.Key{Namespace: v.GetNamespace(), Name: v.GetName()})
+		}
+	}
+	feed := controllers.Feed[controller.Key]{
+		Store: m.cfg.Store, Tables: []state.Table{state.TableVolumes},
+		All: func(view *state.View, add func(controller.Key)) {
+			for v := range view.Volumes("") {
+				addInPool(v, add)
+			}
+		},
+		Changed: func(c *state.Change, add func(controller.Key)) {
+			v, _ := c.Item().(*berthv1.Volume)
+			addInPool(v, add)
+		},
+	}
+	return &controller.Controller[controller.Key]{
+		Name: "volumes", Log: m.cfg.Log, Workers: volumeWorkers, MaxBackoff: 10 * time.Second, Sources: []controller.Source[controller.Key]{feed.Run},
+		Reconcile: func(ctx context.Context, key controller.Key) (time.Duration, error) {
+			return m.Reconcile(ctx, key.Namespace, key.Name)
+		},
+	}
 }
 
 // volumeChanged reports whether a volume's change concerns a controller. A failure that only changes

@@ -38,7 +38,9 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	}
 	m.usage.volumes.Store(v.GetState().GetId(), Usage{result.GetUsedMib(), result.GetSurvey().GetFilesystemMib()})
 	next, survey := proto.CloneOf(v), result.GetSurvey()
-	next.State.Missing = false
+	if next.State.Missing = false; volumerules.IsDirectory(v) {
+		recordUsage(next.GetState(), result)
+	}
 	if v.GetState().GetOperation() == nil && v.GetState().GetMove() == nil {
 		recordSnapshots(next.GetState(), survey)
 	}
@@ -47,7 +49,7 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	}
 	// The survey is outdated if the record has changed since the order, and only the leader can record it.
 	recorded := proto.Equal(next, v) || m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}) == nil
-	if scanning := needsSizeCheck(v) && survey.GetListed() && result.GetUsedMib() == 0; recorded && !scanning {
+	if scanning := (needsSizeCheck(v) && survey.GetListed() || volumerules.IsDirectory(v)) && result.GetUsedMib() == 0; recorded && !scanning {
 		m.usage.surveyed.Store(v.GetState().GetId(), v.GetModifyRevision())
 	}
 	m.enforceSize(ctx, v, result.GetUsedMib())

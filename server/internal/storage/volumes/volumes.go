@@ -72,8 +72,7 @@ func Find(view *state.View, namespace, name string) (*berthv1.Volume, error) {
 	}
 	for v := range view.VolumesNamed(namespace, name) {
 		if v.GetSpec() == nil {
-			return nil, problem.New(problem.Unsupported, "name", "volume %q is a directory, and this needs a volume in a pool", name).
-				WithRemedy("create one with %s -size SIZE NAME", problem.Command("berth volume create"))
+			return nil, volumerules.NotAdopted(view, v)
 		}
 	}
 	return nil, errNotFound(namespace, name)

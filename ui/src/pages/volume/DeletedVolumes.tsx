@@ -21,7 +21,7 @@ export function DeletedVolumes({ namespace }: { namespace: string }) {
         columns={{
           Name: nameOf,
           Namespace: (v) => v.namespace,
-          Size: (v) => mib(v.state?.size_mib),
+          Size: (v) => mib(v.state?.directory ? v.state.charged_mib : v.state?.size_mib),
           Deleted: (v) => time(v.state?.delete_time),
           Expires: (v) => time(v.state?.expire_time) || "never",
           Actions: (v) => (

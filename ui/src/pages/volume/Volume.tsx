@@ -38,7 +38,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
         ];
         const actions = (
           <>
-            <Grow volume={volume} />
+            {!state?.directory && <Grow volume={volume} />}
             {spec?.shared && <DeleteFiles volume={volume} />}
             <Rename volume={volume} onRenamed={(to) => navigate(volumeUrl(namespace, to))} />
           </>
@@ -54,7 +54,9 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
                   "Former name": state?.former_name,
                   Pool: state?.pool,
                   Node: volume.node_id && <Link href={nodeUrl(volume.node_id)}>{volume.node_name}</Link>,
-                  Content: spec?.content,
+                  Content: state?.directory ? "directory" : spec?.content,
+                  Path: volume.path,
+                  Used: state?.directory && mib(state.used_mib),
                   Shared: spec?.shared && "many nodes can write it concurrently",
                   Encrypted: spec?.encrypted && "yes",
                   "Snapshot schedule": spec?.snapshot?.schedule,
@@ -63,7 +65,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
                   "Used by": volume.claims.length > 0 && <Claims volume={volume} />,
                 }}
               />
-              {state && (
+              {state && !state.directory && (
                 <Meter
                   used={state.used_mib}
                   total={state.size_mib}
@@ -71,7 +73,7 @@ export function Volume({ namespace, name }: { namespace: string; name: string })
                 />
               )}
             </div>
-            {spec && <Snapshots volume={volume} />}
+            {spec && !state?.directory && <Snapshots volume={volume} />}
             {(state?.backup_policy ?? state?.last_backup) && <Backups volume={volume} />}
             <HistoryCard kind="volume" namespace={namespace} name={name} />
           </Page>

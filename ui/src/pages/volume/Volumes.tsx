@@ -64,9 +64,9 @@ export function Volumes() {
               columns={{
                 Name: (v) => (v.spec ? <Link href={volumeUrl(v.namespace, v.name)}>{v.name}</Link> : v.name),
                 Namespace: (v) => v.namespace || "all",
-                Type: (v) => (v.spec?.shared ? "shared" : (v.spec?.content ?? v.type)),
+                Type: (v) => (v.spec?.shared ? "shared" : v.state?.directory ? "directory" : (v.spec?.content ?? v.type)),
                 Pool: (v) => v.state?.pool ?? "",
-                Size: (v) => (v.spec ? mib(v.spec.size_mib) : "unlimited"),
+                Size: (v) => (v.spec && !v.state?.directory ? mib(v.spec.size_mib) : "unlimited"),
                 Status: (v) => (
                   <>
                     <Badge status={v.status} /> {v.status_reason}
@@ -94,7 +94,7 @@ export function Volumes() {
                         <p>
                           {v.spec
                             ? "The volume moves to the recycle bin, and is destroyed when its retention expires."
-                            : `All files in ${v.namespace}/${v.name} on ${v.node_name} are permanently deleted.`}
+                            : `The directory on ${v.node_name} is not in a pool yet, so it does not go to the recycle bin.`}
                         </p>
                       </Action>
                     </div>
@@ -102,7 +102,7 @@ export function Volumes() {
               }}
               sortBy={{
                 Name: (v) => v.name,
-                Size: (v) => Number(v.spec?.size_mib ?? Infinity),
+                Size: (v) => Number(v.spec?.size_mib ?? 0) || Infinity,
                 Status: (v) => v.status,
                 Node: (v) => v.node_name,
               }}

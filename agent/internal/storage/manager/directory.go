@@ -1,0 +1,114 @@
+package manager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/directory"
+	"github.com/berthd/berth/internal/lib/bytesize"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// isDirectory reports whether a volume has no size. Tasks mount its directory itself, without the layers of package stack.
+func (v *volume) isDirectory() bool { return v.state.GetDirectory() }
+
+// isTree reports whether a volume's image is a tree of files.
+func (v *volume) isTree() bool { return v.isShared() || v.isDirectory() }
+
+func (m *Manager) directories() *directory.Backend { return directory.New(m.cfg.DataDir, m.log) }
+
+// serveDirectory performs an order for a directory.
+func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.VolumeOrder, stream Stream) (*berthv1.VolumeResult, error) {
+	query, cancel := context.WithTimeoutCause(ctx, queryTimeout, notResponding(localPool))
+	defer cancel()
+	b := m.directories()
+	var usage storage.Usage
+	var err error
+	switch order.GetAction() {
+	case berthv1.VolumeOrder_create:
+		err = m.do(ctx, v.key, func() error { return m.linked(v, m.createDirectory(ctx, v, order, stream)) })
+	case berthv1.VolumeOrder_receive:
+		err = m.do(ctx, v.key, func() error { return m.linked(v, m.receiveDirectory(ctx, v, stream)) })
+	case berthv1.VolumeOrder_send:
+		err = m.sendDirectory(ctx, v, stream)
+	case berthv1.VolumeOrder_relabel:
+		err = m.do(query, v.key, func() error { return m.linked(v, b.Find(v.image)) })
+	case berthv1.VolumeOrder_stat:
+		usage, err = locked(query, m, "stat/"+v.key, func() (storage.Usage, error) {
+			if err := m.linked(v, b.Find(v.image)); err != nil { // the node may have missed a rename
+				return storage.Usage{}, err
+			}
+			return b.Stat(query, v.image)
+		})
+	case berthv1.VolumeOrder_inspect:
+		err = m.do(query, v.key, func() error { return cmp.Or(b.Find(v.image), m.checkUnattached(v)) })
+	case berthv1.VolumeOrder_destroy:
+		err = m.do(ctx, v.key, func() error { return m.destroy(ctx, v) })
+	case berthv1.VolumeOrder_backup:
+		return m.backUp(ctx, v, order)
+	case berthv1.VolumeOrder_adopt_directory:
+		err = m.do(query, v.key, func() error { return b.Adopt(v.image) })
+	case berthv1.VolumeOrder_release_directory:
+		err = m.do(query, v.key, func() error { return b.Release(v.image) })
+		m.cfg.OnChange()
+	default:
+		err = errUnsupported(order)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.VolumeResult{UsedMib: bytesize.CeilMiB(usage.Used), Handle: map[string]string{storagekind.PathHandle: b.Path(v.image)}}, nil
+}
+
+// linked returns err, and if that is nil, brings a directory's link up to date. Only operators use the link, so
+// that cannot fail an order.
+func (m *Manager) linked(v *volume, err error) error {
+	if err != nil {
+		return err
+	}
+	update := m.directories().Link
+	if v.state.GetDeleteTime() != nil {
+		update = m.directories().Unlink
+	}
+	if err := update(v.image); err != nil {
+		m.log.Warn("cannot update the link to a directory", "volume", v.image.Label, "error", err)
+	}
+	return nil
+}
+
+// checkUnattached refuses a directory that a task has open.
+func (m *Manager) checkUnattached(v *volume) error {
+	a, err := m.load(v.key)
+	if a != nil {
+		return problem.New(problem.Conflict, "adopt", "a workload on node %s still has the data open", m.cfg.NodeName).WithRemedy("stop it, and try again")
+	}
+	return err
+}
+
+// createDirectory creates a directory that is empty or restored. An empty one needs no mount, and so no privileges.
+func (m *Manager) createDirectory(ctx context.Context, v *volume, order *berthv1.VolumeOrder, stream Stream) error {
+	if v.spec.GetRestore() != "" {
+		_, err := m.restore(ctx, v, order, stream)
+		return err
+	}
+	uid, gid, mode, err := permissions(v.spec.GetOwner(), v.spec.GetMode())
+	if err != nil {
+		return err
+	}
+	_, err = m.build(ctx, v, recipe{fill: func(a *attachment) error {
+		f, err := os.Open(a.Device.Path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		return errors.Join(f.Chown(uid, gid), unix.Fchmod(int(f.Fd()), mode), f.Sync())
+	}})
+	return err
+}
