@@ -76,14 +76,14 @@ func (d *Driver) RestoreWith(ctx context.Context, id string, layers []drivers.Di
 // commitThen makes the pending change in index depend on a commit, which may be nil. The result writes the
 // commit, and then calls replace.
 func (t *task) commitThen(index *snapshot.Index, commit *drivers.Commit, replace func() error) func() error {
-	if index.Commit = commit; commit == nil {
+	if index.Commit, index.Written = commit, nil; commit == nil {
 		return replace
 	}
 	return func() error {
 		if err := commit.Write(); err != nil {
 			return err
 		}
-		index.Commit = nil // the VM's next start may be on a node without the file
+		index.Commit, index.Written = nil, commit // the VM's next start may be on a node without the file
 		if err := t.saveSnapshotIndex(index); err != nil {
 			return err
 		}
@@ -91,16 +91,21 @@ func (t *task) commitThen(index *snapshot.Index, commit *drivers.Commit, replace
 	}
 }
 
-// resolveCommit cancels the pending change in a VM's index if its commit has not been written.
+// resolveCommit cancels the pending change in a VM's index if its commit has not been written. It also cancels one
+// that was abandoned, if a later restore or revert has replaced the state volume while the VM could not start.
 func resolveCommit(spec *drivers.Task, index *snapshot.Index) error {
-	if index.Commit == nil {
+	commit := index.Commit
+	if commit == nil && (index.Restore || index.Revert != "") && stateVolumeOf(spec) != nil {
+		commit = index.Written
+	}
+	if commit == nil {
 		return nil
 	}
-	record, err := os.ReadFile(index.Commit.File)
+	record, err := os.ReadFile(commit.File)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return unavailable("reading the outcome of a restore", err)
 	}
-	if !strings.HasSuffix(string(record), index.Commit.Suffix) {
+	if !strings.HasSuffix(string(record), commit.Suffix) && (index.Commit != nil || len(record) > 0) {
 		index.Revert, index.RevertDisks, index.Restore = "", nil, false
 	}
 	index.Commit = nil

@@ -29,6 +29,8 @@ type Index struct {
 	Restore bool `json:"restore,omitempty"`
 	// Commit, unless nil, must have been written for Revert or Restore to take effect.
 	Commit *drivers.Commit `json:"commit,omitempty"`
+	// Written replaces Commit once that has been written.
+	Written *drivers.Commit `json:"written,omitempty"`
 }
 
 // Entry is a snapshot in an Index.
