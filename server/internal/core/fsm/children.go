@@ -5,6 +5,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // Scheduled and parameterized jobs have no allocations. Each run is a child job.
@@ -22,6 +23,14 @@ func (a *applier) scheduleRun(cmd *berthv1.ScheduleRun) error {
 		return problem.New(problem.Invalid, "child", "not a new child of job %q", parent.GetName())
 	}
 	taken := child != nil && a.Job(child.GetNamespace(), child.GetName()) != nil
+	skipped := cmd.GetSkipped()
+	if child != nil && !taken { // other jobs may have taken the quota since the child's admission
+		if err := volumerules.CheckJobDisks(a, child, nil); err != nil && cmd.GetTime() == nil {
+			return err
+		} else if err != nil {
+			child, skipped = nil, problem.From(err).Reason
+		}
+	}
 	switch {
 	case cmd.GetTime() != nil:
 		if parent.GetSchedule() == nil || parent.GetSchedule().GetPaused() || parent.GetStopped() || !newer(cmd.GetTime(), parent.GetLastScheduled()) {
@@ -29,14 +38,17 @@ func (a *applier) scheduleRun(cmd *berthv1.ScheduleRun) error {
 		}
 		a.PutJob(cloneWith(parent, func(j *berthv1.Job) {
 			j.LastScheduled, j.ModifyRevision = cmd.GetTime(), a.Revision()
-			if child == nil && cmd.GetSkipped() != "" {
-				j.LastSkipped = &berthv1.SkippedRun{Time: cmd.GetTime(), Reason: cmd.GetSkipped()}
+			if child == nil && skipped != "" {
+				j.LastSkipped = &berthv1.SkippedRun{Time: cmd.GetTime(), Reason: skipped}
 			}
 		}))
 	case taken:
 		return problem.New(problem.Exists, "child.name", "job %q already exists", child.GetName()).WithRemedy("try again")
 	case child != nil && parent.GetStopped():
 		return problem.New(problem.Conflict, "job", "job %q is stopped", parent.GetName()).WithRemedy("submit it again to run it")
+	}
+	if child != cmd.GetChild() { // a run that is skipped replaces none
+		return nil
 	}
 	for i, name := range cmd.GetReplaced() {
 		old := a.Job(cmd.GetNamespace(), name)

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // scaleGroup changes an autoscaled group's counts in the stored version. The spec revision and the
@@ -25,11 +26,15 @@ func (a *applier) scaleGroup(cmd *berthv1.GroupScaled) error {
 		return problem.New(problem.Denied, "count", "job %q is protected: group %q has %d instances, and cannot be scaled down to %d",
 			stored.GetName(), group.GetName(), group.GetCount(), event.GetCount()).WithRemedy("remove protected = true from the job spec to allow this")
 	}
-	a.PutJob(cloneWith(stored, func(j *berthv1.Job) {
+	next := cloneWith(stored, func(j *berthv1.Job) {
 		g := j.GroupNamed(group.GetName())
 		g.Count, g.StandbyCount = new(event.GetCount()), event.StandbyCount
 		j.ModifyRevision = a.Revision()
-	}))
+	})
+	if err := volumerules.CheckJobDisks(a, next, stored); err != nil {
+		return err
+	}
+	a.PutJob(next)
 	a.recordScaling(stored, event)
 	a.putEvaluation(cmd.GetEvaluation())
 	return nil
