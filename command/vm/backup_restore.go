@@ -2,6 +2,7 @@ package vm
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,7 +43,7 @@ func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 		})
 	s.registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	cmd.Flags().StringVar(&disk, "disk", "", "restore only the disk with this `name`"+s.pick("", ": in place, or as the volume that -to names"))
+	cmd.Flags().StringVar(&disk, "disk", "", "restore only the disks with these `names`, separated by commas"+s.pick("", ": in place, or one as the volume that -to names"))
 	a.WithYes(cmd)
 	if s == ByAlloc {
 		cmd.Flags().StringVar(&job, "job", "", "start the VM as a job with this `name`; any name but its original one makes a clone")
@@ -51,7 +52,7 @@ func (s Subject) BackupRestore(a *cli.App) *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-// restoreInPlace overwrites one disk of a VM, or the whole VM if disk is empty.
+// restoreInPlace overwrites the disks in a comma-separated list, or the whole VM if disk is empty.
 func restoreInPlace(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.BackupRef, disk string) error {
 	if ref.GetAllocId() == "" || ref.GetNode() != "" {
 		return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
@@ -69,7 +70,7 @@ func restoreInPlace(ctx context.Context, a *cli.App, c *client.Client, ref *bert
 		if err := checkRestoresOneDisk(ctx, c); err != nil {
 			return err
 		}
-		q.Disks, what = []string{disk}, "disk "+disk
+		q.Disks, what = strings.Split(disk, ","), "disk "+disk
 		question = "Permanently overwrite disk " + disk + " of " + name + " with the backup? A running VM restarts."
 	} else {
 		storage.WarnAllocDisks(ctx, a, c, ref.GetAllocId(), ref.GetTask(), "replaces")

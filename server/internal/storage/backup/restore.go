@@ -192,12 +192,21 @@ func selectedVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup,
 		}
 	}
 	b.OmittedDisks = nil
-	for _, p := range vm.Parts {
-		if slices.Contains(disks, p.GetDisk()) {
+	var incomplete []string
+	for i, p := range vm.Parts {
+		needed := vm.Volumes[i].GetState().GetRestore().Incomplete() && slices.Contains(restorable, p)
+		switch {
+		case slices.Contains(disks, p.GetDisk()), needed && p.GetDisk() == "": // the state volume has no name to select it by
 			parts = append(parts, p)
-		} else if p.GetDisk() != "" {
+		case needed:
+			incomplete = append(incomplete, p.GetDisk())
+		case p.GetDisk() != "":
 			b.OmittedDisks = append(b.OmittedDisks, p.GetDisk())
 		}
+	}
+	if len(incomplete) > 0 {
+		return nil, problem.New(problem.Conflict, "disks", "the VM's incomplete disks must be restored together, and the selection lacks %s", strings.Join(incomplete, ", ")).
+			WithRemedy("use -disk %s", strings.Join(slices.Concat(disks, incomplete), ","))
 	}
 	return parts, nil
 }

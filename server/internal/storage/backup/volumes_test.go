@@ -137,6 +137,16 @@ func TestRestoreOfSingleDisks(t *testing.T) {
 			t.Errorf("disk %q: %v, want %s", disk, err, want)
 		}
 	}
+
+	for _, i := range []int{0, 1, 5} {
+		vm.Volumes[i].State.Restore = &berthv1.RestoreStatus{Phase: berthv1.RestoreStatus_incomplete}
+	}
+	if _, err := selectedVolumes(view, vm, b, []string{"data"}); err == nil || problem.From(err).Remedy != "use -disk data,root" {
+		t.Errorf("one of several incomplete disks: %v", err)
+	}
+	if parts, err := selectedVolumes(view, vm, b, []string{"data", "root"}); !slices.Equal(parts, []*berthv1.VMSnapshotVolume{vm.Parts[0], vm.Parts[1], vm.Parts[5]}) {
+		t.Errorf("the incomplete disks and state volume: overwrites %v: %v", parts, err)
+	}
 }
 
 func TestNewestMatch(t *testing.T) {
