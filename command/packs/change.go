@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/command/workload/specfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -200,12 +201,14 @@ func (a *app) upgrade() *cobra.Command {
 		sourceHelp+" Without it, the installed files stay.\nEarlier values are kept. Without any change, it retries a failed upgrade and restores objects that were edited or deleted.",
 		optionalSource)
 	c.withRevertData(cmd)
+	specfile.RegisterReplaceDisks(cmd, &c.q.ReplaceDisks)
 	return c.withValues(cmd)
 }
 
 func (a *app) diff() *cobra.Command {
 	c, cmd := a.newChange("upgrade", "diff NAME [SOURCE]", "Show what an upgrade would change", "Without values or a source, shows how the objects differ from the installed revision.", optionalSource)
 	c.q.DryRun = true
+	specfile.RegisterReplaceDisks(cmd, &c.q.ReplaceDisks)
 	return c.withValues(cmd)
 }
 
@@ -223,6 +226,7 @@ func (a *app) rollback() *cobra.Command {
 			return nil
 		})
 	c.withRevertData(cmd)
+	specfile.RegisterReplaceDisks(cmd, &c.q.ReplaceDisks)
 	return c.withHooks(cmd)
 }
 

@@ -2093,7 +2093,9 @@ type ChangePackRequest struct {
 	// For install, upgrade and start: let a store that has lost its data start without any.
 	StartEmpty bool `protobuf:"varint,32,opt,name=start_empty,json=startEmpty,proto3" json:"start_empty,omitempty"`
 	// For rollback and upgrade: let a store return to the data from before its format changed, without the later writes.
-	RevertData    bool `protobuf:"varint,33,opt,name=revert_data,json=revertData,proto3" json:"revert_data,omitempty"`
+	RevertData bool `protobuf:"varint,33,opt,name=revert_data,json=revertData,proto3" json:"revert_data,omitempty"`
+	// For rollback and upgrade: as in RegisterJobRequest, for the pack's jobs.
+	ReplaceDisks  bool `protobuf:"varint,34,opt,name=replace_disks,json=replaceDisks,proto3" json:"replace_disks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2278,6 +2280,13 @@ func (x *ChangePackRequest) GetStartEmpty() bool {
 func (x *ChangePackRequest) GetRevertData() bool {
 	if x != nil {
 		return x.RevertData
+	}
+	return false
+}
+
+func (x *ChangePackRequest) GetReplaceDisks() bool {
+	if x != nil {
+		return x.ReplaceDisks
 	}
 	return false
 }
@@ -2661,7 +2670,7 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\x06status\x18\x04 \x01(\tR\x06status\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12\x14\n" +
 	"\x05ready\x18\x06 \x01(\bR\x05ready\x12\x12\n" +
-	"\x04uses\x18\a \x03(\tR\x04uses\"\xc7\b\n" +
+	"\x04uses\x18\a \x03(\tR\x04uses\"\xec\b\n" +
 	"\x11ChangePackRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
@@ -2689,7 +2698,8 @@ const file_berth_v1_pack_proto_rawDesc = "" +
 	"\vstart_empty\x18  \x01(\bR\n" +
 	"startEmpty\x12\x1f\n" +
 	"\vrevert_data\x18! \x01(\bR\n" +
-	"revertData\x1a9\n" +
+	"revertData\x12#\n" +
+	"\rreplace_disks\x18\" \x01(\bR\freplaceDisks\x1a9\n" +
 	"\vValuesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

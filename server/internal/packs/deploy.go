@@ -165,7 +165,7 @@ func (d *deployment) plan(ctx context.Context, unbuilt bool) (err error) {
 		return err
 	}
 	for _, c := range d.changes {
-		c.Unbuilt, c.Retry = unbuilt, true
+		c.Unbuilt, c.Retry, c.ReplaceDisks = unbuilt, true, d.q.GetReplaceDisks()
 	}
 	obsolete, err := d.members(ctx, d.declared())
 	if err != nil {

@@ -28,8 +28,8 @@ const (
 // operationFields lists the fields of a request that each operation uses, in addition to commonFields.
 var operationFields = map[string]string{
 	opInstall:   "catalogue files source auth_variable values value_files secrets timeout skip_hooks refresh_image ports addresses start_empty",
-	opUpgrade:   "catalogue files source auth_variable values value_files secrets timeout skip_hooks refresh_image ports addresses start_empty unset revert_data",
-	opRollback:  "revision timeout skip_hooks revert_data",
+	opUpgrade:   "catalogue files source auth_variable values value_files secrets timeout skip_hooks refresh_image ports addresses start_empty unset revert_data replace_disks",
+	opRollback:  "revision timeout skip_hooks revert_data replace_disks",
 	opClone:     "from data values value_files unset secrets timeout skip_hooks",
 	opStop:      "timeout",
 	opStart:     "timeout start_empty",
