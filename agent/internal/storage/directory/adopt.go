@@ -70,7 +70,11 @@ func (b *Backend) Unadopted() (all []*berthv1.Volume) {
 	for _, namespace := range b.entries(b.root, validNamespace) {
 		for _, name := range b.entries(filepath.Join(b.root, namespace), berthv1.ValidVolumeName) {
 			if path := filepath.Join(b.root, namespace, name); awaitsAdoption(path) {
-				all = append(all, &berthv1.Volume{Namespace: namespace, NamespaceId: readOwner(path).NamespaceID, Name: name, Type: berthv1.VolumeNamed, Path: path})
+				v := &berthv1.Volume{Namespace: namespace, NamespaceId: readOwner(path).NamespaceID, Name: name, Type: berthv1.VolumeNamed, Path: path}
+				if b.Linked(namespace, name) != "" { // so that the name gets no second record
+					v.State = &berthv1.VolumeState{Directory: true}
+				}
+				all = append(all, v)
 			}
 		}
 	}

@@ -147,8 +147,13 @@ func (b *Backend) Attach(_ context.Context, img storage.Image, _ storage.Use) (s
 	return storage.Device{Path: b.Path(img)}, b.Find(img)
 }
 
-// Detach implements storage.Backend.
-func (*Backend) Detach(context.Context, storage.Image, storage.Use) error { return nil }
+// Detach implements storage.Backend. The servers stop measuring an unused volume, so the next result must be new.
+func (b *Backend) Detach(_ context.Context, img storage.Image, use storage.Use) error {
+	if !use.ReadOnly {
+		tree.Evict(b.Path(img))
+	}
+	return nil
+}
 
 // Check implements storage.Checker.
 func (b *Backend) Check(_ context.Context, img storage.Image, _ storage.Use, _ []string) error {

@@ -79,6 +79,16 @@ func (b *Backend) Link(img storage.Image) error {
 	return os.Symlink(linkTarget(img), link)
 }
 
+// Linked returns the content to which a name links, or "".
+func (b *Backend) Linked(namespace, name string) string {
+	link, _ := b.named(namespace + "/" + name) // empty for an invalid name
+	target, err := os.Readlink(link)
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(filepath.Dir(link), target)
+}
+
 // Unlink removes an image's link, if it has one.
 func (b *Backend) Unlink(img storage.Image) error {
 	names.Lock()

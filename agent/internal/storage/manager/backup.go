@@ -166,6 +166,11 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 		return nil, err
 	}
 	return m.fill(ctx, v, func(path string) error {
+		if v.isDirectory() {
+			if err := m.directories().Reserve(ctx, int64(min(found.GetSizeMib(), maxSizeMiB))<<20); err != nil {
+				return err
+			}
+		}
 		if !v.isDisk() {
 			return found.RestoreDir(ctx, path)
 		}

@@ -56,7 +56,7 @@ func (m *Manager) Recover(_ context.Context, t *hook.Task) error {
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.claims[t.ID] = claims
+		m.claims[t.ID], m.started[t.ID] = claims, true
 	}
 	return nil
 }
@@ -71,9 +71,11 @@ func (m *Manager) Teardown(ctx context.Context, a *hook.Alloc) error {
 			return err
 		}
 	}
+	m.evictUsage(a.Assigned.GetAssignment().GetVolumes())
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.claims, a.ID)
+	delete(m.started, a.ID)
 	return nil
 }
 
@@ -170,8 +172,8 @@ func (m *Manager) rootOf(ctx context.Context, t *hook.Task, claim *berthv1.Volum
 		if source, err = m.hostPath(claim); err == nil && !running {
 			err = m.probe(ctx, source)
 		}
-	default: // the claim is older than the directory's place in a pool
-		if source, err = m.directories.UnadoptedPath(claim.GetNamespace(), claim.GetName(), t.Job.GetNamespaceId()); source == "" && err == nil {
+	default:
+		if source, err = m.earlierDirectory(t, claim); source == "" && err == nil {
 			return m.poolDir(ctx, t, claim, running)
 		}
 	}

@@ -27,6 +27,8 @@ type Manager struct {
 	mu     sync.Mutex
 	probed []*berthv1.Volume                 // hosts with their last known status
 	claims map[string][]*berthv1.VolumeGrant // by allocation ID
+	// started holds the allocations that are known to have mounted their volumes; see earlierDirectory.
+	started map[string]bool
 }
 
 // New returns the Manager of an agent's data directory. hosts maps the names of host volumes to "PATH" or "PATH:ro".
@@ -35,7 +37,9 @@ func New(dataDir string, hosts map[string]string, log *slog.Logger) (*Manager, e
 	if err != nil {
 		return nil, err
 	}
-	return &Manager{subpaths: subpathsDir, hosts: parsed, directories: directory.New(dataDir, log), claims: map[string][]*berthv1.VolumeGrant{}}, nil
+	return &Manager{
+		subpaths: subpathsDir, hosts: parsed, directories: directory.New(dataDir, log), claims: map[string][]*berthv1.VolumeGrant{}, started: map[string]bool{},
+	}, nil
 }
 
 // List returns Node.volumes, with the host volumes as of the last Probe.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -92,5 +93,16 @@ func TestDirectoryOfAnEarlierRelease(t *testing.T) {
 	}
 	if result, err := m.Setup(t.Context(), mounting("a", "named", "")); err != nil || result.Mounts[0].Source != dir || len(m.List()) != 1 {
 		t.Errorf("mounted %v of %v: %v", result, m.List(), err)
+	}
+
+	img := storage.Image{ID: "id", Label: "default/data"}
+	if err := errors.Join(m.directories.Adopt(img), m.directories.Release(img)); err != nil {
+		t.Fatal(err)
+	}
+	if result, err := m.Setup(t.Context(), mounting("a", "named", "")); err != nil || result.Mounts[0].Source != m.directories.Path(img) {
+		t.Errorf("a restart without a server mounted %v: %v", result, err)
+	}
+	if _, err := m.Setup(t.Context(), mounting("b", "named", "read-only")); err == nil {
+		t.Error("another allocation got the directory by its name")
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // Releases up to feature level 4 kept directories outside the pools, and their records follow the nodes' reports.
@@ -18,11 +17,7 @@ func (a *applier) changeVolume(cmd *berthv1.VolumeChanged) error {
 	case stored.GetSpec() != nil:
 		return problem.New(problem.Exists, "name", "volume %q already exists in a pool", cmd.GetName()).WithRemedy("choose another name")
 	case cmd.GetAdoptedId() != "":
-		if stored == nil || stored.GetStatus() == berthv1.Volume_conflict || stored.GetUnowned() || volumerules.Find(a, cmd.GetNamespace(), cmd.GetName()) != nil {
-			return problem.New(problem.Conflict, "name", "the record of the directory %q has changed", cmd.GetName())
-		}
-		a.replacePoolVolume(stored, volumerules.AdoptDirectory(stored, cmd.GetAdoptedId(), a.VolumeClaims(stored)))
-		a.deductVolumes()
+		return a.adoptDirectory(stored, cmd.GetAdoptedId())
 	case action == berthv1.VolumeChanged_create:
 		if err := a.reserveVolume(cmd, stored); err != nil {
 			return err
@@ -173,6 +168,9 @@ func (a *applier) syncVolumes(node *berthv1.Node) {
 func (a *applier) recordVolume(node *berthv1.Node, reported *berthv1.Volume) berthv1.Volume_Status {
 	v := a.Volume(reported.GetNamespace(), reported.GetName(), node.GetId())
 	if v.GetSpec() != nil {
+		return berthv1.Volume_conflict
+	}
+	if v == nil && a.awaitsRelease(node, reported) {
 		return berthv1.Volume_conflict
 	}
 	if v == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/usage"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -73,7 +74,7 @@ func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits)
 	local := volumerules.PoolNamed(view, volumerules.LocalPool)
 	for v := range view.Volumes(namespace) {
 		if volumerules.PlaceOf(v).Pool == volumerules.LocalPool {
-			q.DiskMib -= min(q.GetDiskMib()-1, local.Reserved(volumerules.Footprint(v)))
+			q.DiskMib -= min(q.GetDiskMib()-1, local.Reserved(footprint.Of(v))) // a directory reserves nothing
 		}
 	}
 	for kind, n := range q.GetDevicesMilli() {

@@ -96,7 +96,12 @@ func checkDirectory(s State, stored, next *berthv1.Volume) error {
 	if _, err := UsablePool(s, next.GetNamespace(), LocalPool); err != nil {
 		return err
 	}
-	return checkQuota(s, next.GetNamespace(), 1) // its first measurement
+	return CheckDirectoryContent(s, next.GetNamespace(), 0)
+}
+
+// CheckDirectoryContent returns an error unless the quota has space for a new directory with some initial content.
+func CheckDirectoryContent(s State, namespace string, mib uint64) error {
+	return checkQuota(s, namespace, max(mib, 1))
 }
 
 // AdoptDirectory returns the record in LocalPool that replaces a directory of an earlier release. claims are

@@ -90,7 +90,7 @@ func (m *Manager) adoptDirectories(ctx context.Context, nodeID string) (_ time.D
 		return adoptionPoll, nil
 	}
 	for _, v := range unadopted(view, node) {
-		if v.GetStatus() != berthv1.Volume_conflict && !v.GetUnowned() {
+		if v.GetStatus() != berthv1.Volume_conflict {
 			failure = cmp.Or(m.note(withID(v, adoptionID(v)), stepCreate, m.adoptDirectory(ctx, view, v)), failure)
 		}
 	}
@@ -114,7 +114,7 @@ func (m *Manager) orderByName(ctx context.Context, view *state.View, nodeID stri
 	return err
 }
 
-// adoptDirectory converts one record, and finishes a creation or deletion that the earlier release had begun.
+// adoptDirectory converts one record, and finishes a creation that the earlier release had begun.
 func (m *Manager) adoptDirectory(ctx context.Context, view *state.View, v *berthv1.Volume) error {
 	id := adoptionID(v)
 	err := m.orderByName(ctx, view, v.GetNodeId(), v, id, berthv1.VolumeOrder_adopt_directory)
@@ -130,11 +130,8 @@ func (m *Manager) adoptDirectory(ctx context.Context, view *state.View, v *berth
 	if err := m.changeUnadopted(ctx, v, &berthv1.VolumeChanged{AdoptedId: id}); err != nil {
 		return err
 	}
-	m.cfg.Log.Info("adopted a directory", slog.String("namespace", v.GetNamespace()), slog.String("volume", v.GetName()), slog.String("id", id))
-	if v.GetStatus() == berthv1.Volume_deleting && v.GetIntent() != nil {
-		_, err = m.Delete(ctx, withID(v, id), false, false)
-	}
-	return err
+	m.cfg.Log.Info("a directory of an earlier release is now stored by ID", slog.String("namespace", v.GetNamespace()), slog.String("volume", v.GetName()), slog.String("id", id))
+	return nil
 }
 
 func (m *Manager) changeUnadopted(ctx context.Context, v *berthv1.Volume, change *berthv1.VolumeChanged) error {

@@ -188,6 +188,10 @@ func chooseNode(view *state.View, namespace, name string, mib uint64, wanted *be
 		if !pool.Serves(n) || n.GetEligibility() != berthv1.Node_eligible {
 			continue
 		}
+		if mib == 0 && !volumerules.HasDirectories(n) { // only a directory has no size
+			best = cmp.Or(best, n) // for want of another, so that the error names it
+			continue
+		}
 		if free := space.Free(n.GetId()); best == nil || free > most || free == most && n.GetId() < best.GetId() {
 			best, most = n, free
 		}

@@ -65,6 +65,8 @@ func (m *Manager) RestoreSpec(ctx context.Context, namespace string, spec *berth
 	spec.Restore, spec.Encrypted = backup.GetVolume()+"@"+backup.GetId(), !o.Decrypt && (spec.GetEncrypted() || settings.GetEncrypted())
 	if spec.Content = cmp.Or(spec.GetContent(), backup.GetContent()); !ofDirectory(backup) {
 		spec.SizeMib = cmp.Or(spec.GetSizeMib(), backup.GetSizeMib())
+	} else if err := volumerules.CheckDirectoryContent(view, namespace, backup.GetSizeMib()); err != nil && spec.GetSizeMib() == 0 {
+		return nil, err
 	}
 	switch {
 	case spec.GetShared() && spec.GetEncrypted():
