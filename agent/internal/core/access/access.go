@@ -122,6 +122,9 @@ func (s *Server) serveExec(ctx context.Context, order *berthv1.StreamOrder, out 
 	return s.exec(ctx, order.GetExec(), out, in)
 }
 
+var errOldServers = problem.New(problem.Unsupported, "", "the node's agent is newer than the servers, which therefore cannot create, rename or delete its directories").
+	WithRemedy("upgrade all servers")
+
 func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sender, in <-chan *berthv1.StreamFrame) error {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Logs:
@@ -139,8 +142,7 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 	case *berthv1.StreamOrder_ReadFile:
 		return s.readFile(ctx, o.ReadFile, out)
 	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume, *berthv1.StreamOrder_RenameVolume:
-		return problem.New(problem.Unsupported, "", "the node's agent is newer than the servers, which therefore cannot create, rename or delete its directories").
-			WithRemedy("upgrade all servers")
+		return errOldServers
 	case *berthv1.StreamOrder_Volume:
 		return s.servePool(ctx, o.Volume, out, in)
 	case *berthv1.StreamOrder_Ceph:

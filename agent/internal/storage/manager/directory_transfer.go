@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"math"
 	"slices"
@@ -53,7 +54,7 @@ func (m *Manager) receiveDirectory(ctx context.Context, v *volume, stream Stream
 				return err
 			}
 			err := tree.Unpack(ctx, a.stack().Mountpoint(), in)
-			if err != nil && in.err != nil && in.err != io.EOF { //nolint:errorlint // as receiver.next returns it
+			if err != nil && in.err != nil && !errors.Is(in.err, io.EOF) {
 				return in.err // tar reports only a truncated archive
 			}
 			return err

@@ -49,7 +49,7 @@ func Digest(r io.Reader) ([]byte, error) {
 			return nil, err
 		}
 		fmt.Fprintf(sum, "%q %c %q %d:%d %o %d\n", h.Name, h.Typeflag, h.Linkname, h.Uid, h.Gid, h.Mode, h.Size)
-		if _, err := io.Copy(sum, archive); err != nil { //nolint:gosec // nothing is stored
+		if _, err := io.Copy(sum, archive); err != nil {
 			return nil, err
 		}
 	}

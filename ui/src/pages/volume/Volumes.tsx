@@ -64,7 +64,10 @@ export function Volumes() {
               columns={{
                 Name: (v) => (v.spec ? <Link href={volumeUrl(v.namespace, v.name)}>{v.name}</Link> : v.name),
                 Namespace: (v) => v.namespace || "all",
-                Type: (v) => (v.spec?.shared ? "shared" : v.state?.directory ? "directory" : (v.spec?.content ?? v.type)),
+                Type: (v) => {
+                  if (v.state?.directory) return "directory";
+                  return v.spec?.shared ? "shared" : (v.spec?.content ?? v.type);
+                },
                 Pool: (v) => v.state?.pool ?? "",
                 Size: (v) => (v.spec && !v.state?.directory ? mib(v.spec.size_mib) : "unlimited"),
                 Status: (v) => (
@@ -94,7 +97,7 @@ export function Volumes() {
                         <p>
                           {v.spec
                             ? "The volume moves to the recycle bin, and is destroyed when its retention expires."
-                            : `The directory on ${v.node_name} is not in a pool yet, so it does not go to the recycle bin.`}
+                            : `The directory on ${v.node_name} is not in a pool yet, and has no recycle bin.`}
                         </p>
                       </Action>
                     </div>
