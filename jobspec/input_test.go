@@ -52,6 +52,28 @@ func TestVariableKeepsTypedText(t *testing.T) {
 	}
 }
 
+func TestVariableFileKeepsTypedText(t *testing.T) {
+	for _, tc := range []struct{ declaration, file, data, want string }{
+		{`type = string`, "v.yaml", "v: 1.10", `"1.10"`},
+		{`type = string`, "v.yaml", "v: True", `"True"`},
+		{`type = string`, "v.json", `{"v": 1e3}`, `"1e3"`},
+		{`type = string`, "v.hcl", "# version\r\n\r\nv = 1.10\r\n", `"1.10"`},
+		{`default = "x"`, "v.yaml", "v: 2.0", `"2.0"`},
+		{`default = "x"`, "v.hcl", "v = 007", `"007"`},
+		{`type = map(list(string))`, "v.hcl", `v = { a = [1.0], "b c" = [1e3] }`, `{"a":["1.0"],"b c":["1e3"]}`},
+		{`type = object({ tag = string, n = number })`, "v.hcl", "v = { tag = 2.0, n = 2.0 }", `{"n":2,"tag":"2.0"}`},
+		{`type = tuple([number, string])`, "v.yaml", "v: [1.0, 1.0]", `[1,"1.0"]`},
+		{``, "v.yaml", "v: {tag: 1.10, n: 12, on: true}", `{"n":12,"on":true,"tag":"1.10"}`},
+		{`default = 1`, "v.yaml", "v: 1.50", `1.5`},
+		{`type = number`, "v.hcl", "v = 1.10", `1.1`},
+	} {
+		spec := fmt.Sprintf(envSpec, tc.declaration, "jsonencode(var.v)")
+		if got := parsedEnv(t, spec, Options{VarFiles: []File{{Name: tc.file, Data: []byte(tc.data)}}}); got != tc.want {
+			t.Errorf("{ %s } with %q in %s: got %s, want %s", tc.declaration, tc.data, tc.file, got, tc.want)
+		}
+	}
+}
+
 func TestPackValuesInYAML(t *testing.T) {
 	for _, tc := range []struct{ declaration, yaml, want string }{
 		{`type = string`, "v: 1.10", `"1.10"`},

@@ -1,7 +1,6 @@
 package syntax
 
 import (
-	"bytes"
 	"math/big"
 	"slices"
 	"strings"
@@ -86,9 +85,7 @@ func ParseHCL(src []byte, file string, found *Findings) *hclsyntax.Body {
 	if !boundHCL(src, file, found) {
 		return nil
 	}
-	// HCL keeps CRLF inside heredocs, where it would break scripts. Lines and columns are unaffected.
-	src = bytes.ReplaceAll(src, []byte("\r\n"), []byte("\n"))
-	parsed, diags := hclsyntax.ParseConfig(src, file, hcl.InitialPos)
+	parsed, diags := hclsyntax.ParseConfig(hclSource(src), file, hcl.InitialPos)
 	addDiags(found, diags)
 	if diags.HasErrors() {
 		return nil

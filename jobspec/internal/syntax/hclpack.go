@@ -1,7 +1,6 @@
 package syntax
 
 import (
-	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -116,26 +115,6 @@ func findNull(v cty.Value, t cty.Type) (at string, found bool) {
 		}
 	}
 	return "", false
-}
-
-// keepSpelling turns the numbers and booleans in n into strings where t requires strings, so that the version
-// 1.10 does not become "1.1", nor True "true".
-func keepSpelling(n *tree.Node, t cty.Type) {
-	if (n.Kind == tree.Number || n.Kind == tree.Bool) && t == cty.String {
-		n.Kind, n.Text = tree.String, cmp.Or(n.Spelling, n.Text)
-	}
-	if t.IsCollectionType() {
-		for _, item := range n.Items {
-			keepSpelling(item, t.ElementType())
-		}
-	}
-	for _, m := range n.Members {
-		if t.IsMapType() {
-			keepSpelling(m.Value, t.ElementType())
-		} else if t.IsObjectType() && t.HasAttribute(m.Name) {
-			keepSpelling(m.Value, t.AttributeType(m.Name))
-		}
-	}
 }
 
 // checkOptions checks a variable's value against its attribute options.

@@ -240,8 +240,8 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 			found.Add(root.Pos, "", "", "a variable file must contain an object, not %s", root.Kind)
 		} else if root != nil {
 			for _, m := range root.Members {
-				if v := declared[m.Name]; v != nil && r.opts.Pack != nil {
-					keepSpelling(m.Value, v.typ)
+				if v := declared[m.Name]; v != nil {
+					keepSpelling(m.Value, v.expectedType())
 				}
 				set(m.Name, m.Pos, ctyOf(m.Value))
 			}
@@ -254,7 +254,11 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 		for _, b := range body.Blocks {
 			found.Add(posOf(b.TypeRange), "", "use name = value", "a variable file cannot contain blocks")
 		}
+		source := hclSource(f.Data)
 		for _, a := range sortedAttributes(body) {
+			if v := declared[a.Name]; v != nil {
+				keepLiterals(a.Expr, v.expectedType(), source)
+			}
 			sub := &HCLReader{found: found, opts: r.opts, meter: r.meter}
 			if value, ok := sub.eval(a.Expr, &hcl.EvalContext{}); ok {
 				set(a.Name, posOf(a.NameRange), value)
