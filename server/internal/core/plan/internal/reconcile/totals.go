@@ -52,7 +52,7 @@ func (r *reconciler) countChanges(g *group, resize func(*berthv1.Alloc) error) c
 		case resized:
 			if err := resize(a); err == nil {
 				c.resized++
-				if changes := r.step(g, a.GetJobVersion()).changes; len(changes) > 0 {
+				if changes := r.step(g, a).changes; len(changes) > 0 {
 					c.live = changes
 				}
 				break
@@ -61,10 +61,10 @@ func (r *reconciler) countChanges(g *group, resize func(*berthv1.Alloc) error) c
 			}
 			c.replaced++
 		case replaced:
-			if r.compareVersions(g, a.GetJobVersion()) == resized {
+			if r.step(g, a).update == resized {
 				c.obstacle = cmp.Or(r.resizeObstacle(g, a), "the node does not fit the new version")
 			}
-			c.obstacle = cmp.Or(c.obstacle, r.step(g, a.GetJobVersion()).obstacle)
+			c.obstacle = cmp.Or(c.obstacle, r.step(g, a).obstacle)
 			c.replaced++
 		case upToDate:
 		}

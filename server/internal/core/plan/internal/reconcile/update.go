@@ -20,6 +20,8 @@ const (
 type updateKey struct {
 	group   string
 	version uint64
+	// holdsAddresses is the result of holdsFixedAddresses.
+	holdsAddresses bool
 }
 
 // step describes the update of a group from one version to the current one.
@@ -36,7 +38,7 @@ func (r *reconciler) updateOf(g *group, a *berthv1.Alloc) update {
 	if a.GetJobVersion() == r.Job.GetVersion() {
 		return upToDate
 	}
-	u := r.compareVersions(g, a.GetJobVersion())
+	u := r.step(g, a).update
 	switch {
 	case u != replaced && r.Allows != nil && !r.Allows(g.spec, a.GetNodeId()):
 		return replaced
@@ -59,7 +61,7 @@ func (r *reconciler) outdated(g *group, a *berthv1.Alloc) bool {
 	if g.base != nil {
 		return a.GetJobVersion() != g.base.GetVersion()
 	}
-	return a.GetJobVersion() != r.Job.GetVersion() && (r.compareVersions(g, a.GetJobVersion()) != inPlace || r.rerun(g, a) || r.stoppedSince(a.GetJobVersion()))
+	return a.GetJobVersion() != r.Job.GetVersion() && (r.step(g, a).update != inPlace || r.rerun(g, a) || r.stoppedSince(a.GetJobVersion()))
 }
 
 // stoppedSince reports whether the job was stopped in a version after the given one. An allocation
@@ -73,20 +75,20 @@ func (r *reconciler) stoppedSince(version uint64) bool {
 	return false
 }
 
-// compareVersions compares a group's older version with the current one. Allocations of a pruned or
+// step compares an allocation's version of its group with the current one. Allocations of a pruned or
 // stopped version are always replaced.
-func (r *reconciler) compareVersions(g *group, version uint64) update {
-	return r.step(g, version).update
-}
-
-func (r *reconciler) step(g *group, version uint64) step {
-	key := updateKey{g.spec.GetName(), version}
+func (r *reconciler) step(g *group, a *berthv1.Alloc) step {
+	key := updateKey{g.spec.GetName(), a.GetJobVersion(), holdsFixedAddresses(g.spec, a)}
 	if s, ok := r.updates[key]; ok {
 		return s
 	}
 	s := step{update: replaced}
-	if old := r.Version(version); old != nil && !old.GetStopped() {
-		s = compare(old, r.Job, old.GroupNamed(g.spec.GetName()), g.spec)
+	if old := r.Version(key.version); old != nil && !old.GetStopped() {
+		before := old.GroupNamed(key.group)
+		if key.holdsAddresses && old.KeepsAddresses(before) {
+			before = withFixedAddresses(before, g.spec)
+		}
+		s = compare(old, r.Job, before, g.spec)
 	}
 	if r.updates == nil {
 		r.updates = map[updateKey]step{}
