@@ -155,7 +155,11 @@ func (d *deployment) describe(ctx context.Context) (*pack.Rendered, error) {
 			d.report("warning", "", fmt.Sprintf("the value %.200q is dropped, because it had no effect and this version refuses it", entry))
 		}
 	}
-	r, err := d.pack.Describe(d.input)
+	installed, err := d.installedValues(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r, err := describeKeepingImmutable(d.pack, &d.input, installed, d.q.GetUnset())
 	if err != nil {
 		return nil, err
 	}
@@ -182,33 +186,5 @@ func (d *deployment) describe(ctx context.Context) (*pack.Rendered, error) {
 	if proto.Equal(r.Build(), d.builtFrom) && r.Build() != nil && !d.q.GetRefreshImage() {
 		d.input.Image = d.built
 	}
-	return r, d.checkImmutable(ctx, r)
-}
-
-// checkImmutable compares the values with those that the data was created with.
-func (d *deployment) checkImmutable(ctx context.Context, r *pack.Rendered) error {
-	owner := d.session
-	if d.q.GetData() {
-		owner = d.original
-	}
-	revision := lastDeployed(owner.record.GetHistory())
-	if revision == nil {
-		return nil
-	}
-	p, content, err := owner.content(ctx, revision)
-	if err != nil {
-		return err
-	}
-	old, err := p.Describe(pack.Input{Name: owner.name, Namespace: d.namespace, Stored: content.GetValues()})
-	if err != nil { // an upgrade must remain possible if a newer Berth refuses the old files
-		d.report("warning", "", "the immutable variables were not checked: "+problem.From(err).Reason)
-		return nil
-	}
-	for _, name := range r.Manifest().GetImmutable() {
-		if before := old.Effective[name]; before != "" && before != r.Effective[name] {
-			return problem.New(problem.Invalid, "values."+name, "the value cannot change after the installation; it is %.200s", before).
-				WithRemedy("keep that value, or install the pack under another name")
-		}
-	}
-	return nil
+	return r, checkImmutable(r, installed)
 }

@@ -48,6 +48,31 @@ func TestOnlyNewInstallationsUseTheDefaultPool(t *testing.T) {
 	}
 }
 
+func TestImmutableValueOutlivesItsDefault(t *testing.T) {
+	current, err := pack.Builtin("activemq")
+	if err != nil {
+		t.Fatal(err)
+	}
+	installed := map[string]string{"pool": `"local"`}
+	for name, tc := range map[string]struct {
+		in      pack.Input
+		unset   []string
+		refused bool
+	}{
+		"omitted": {},
+		"set":     {in: pack.Input{Values: map[string]string{"pool": "nas"}}, refused: true},
+		"unset":   {unset: []string{"pool"}, refused: true},
+	} {
+		r, err := describeKeepingImmutable(current, &tc.in, installed, tc.unset)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := checkImmutable(r, installed); (err != nil) != tc.refused {
+			t.Errorf("%s: pool = %s, with the error %v", name, r.Effective["pool"], err)
+		}
+	}
+}
+
 func TestOnlyNewInstallationsSwitchToTLS(t *testing.T) {
 	for _, name := range []string{"function", "java-app", "monitoring"} {
 		current, earlier := withDefault(t, name, "tls", "true", "false")
