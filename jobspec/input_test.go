@@ -63,7 +63,9 @@ func TestVariableFileKeepsTypedText(t *testing.T) {
 		{`type = map(list(string))`, "v.hcl", `v = { a = [1.0], "b c" = [1e3] }`, `{"a":["1.0"],"b c":["1e3"]}`},
 		{`type = object({ tag = string, n = number })`, "v.hcl", "v = { tag = 2.0, n = 2.0 }", `{"n":2,"tag":"2.0"}`},
 		{`type = tuple([number, string])`, "v.yaml", "v: [1.0, 1.0]", `[1,"1.0"]`},
-		{``, "v.yaml", "v: {tag: 1.10, n: 12, on: true}", `{"n":12,"on":true,"tag":"1.10"}`},
+		{``, "v.yaml", "v: 1.10", `"1.10"`},
+		{``, "v.yaml", "v: 12", `12`},
+		{`type = map(any)`, "v.yaml", "v: {ratio: 0.50, workers: 4}", `{"ratio":0.5,"workers":4}`},
 		{`default = 1`, "v.yaml", "v: 1.50", `1.5`},
 		{`type = number`, "v.hcl", "v = 1.10", `1.1`},
 	} {

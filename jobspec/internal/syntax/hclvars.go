@@ -241,7 +241,7 @@ func (r *HCLReader) varFile(declared map[string]*variable, f File) {
 		} else if root != nil {
 			for _, m := range root.Members {
 				if v := declared[m.Name]; v != nil {
-					keepSpelling(m.Value, v.expectedType())
+					v.keepSpelling(m.Value)
 				}
 				set(m.Name, m.Pos, ctyOf(m.Value))
 			}

@@ -21,11 +21,19 @@ func (v *variable) expectedType() cty.Type {
 	return v.typ
 }
 
-// keepSpelling turns the numbers and booleans in n into strings where t requires strings. Where t accepts any
-// type, it does so for the numbers that would be printed differently.
+// keepSpelling prepares a variable's value from a JSON or YAML file. Like a value from the command line, a single number
+// for a variable without a type stays text if it would be printed differently.
+func (v *variable) keepSpelling(n *tree.Node) {
+	t := v.expectedType()
+	if t == cty.DynamicPseudoType && n.Kind == tree.Number && nodeOfCty(ctyOf(n), n.Pos).Text != n.Text {
+		t = cty.String
+	}
+	keepSpelling(n, t)
+}
+
+// keepSpelling turns the numbers and booleans in n into strings where t requires strings.
 func keepSpelling(n *tree.Node, t cty.Type) {
-	isString := (n.Kind == tree.Number || n.Kind == tree.Bool) && t == cty.String
-	if isString || n.Kind == tree.Number && t == cty.DynamicPseudoType && nodeOfCty(ctyOf(n), n.Pos).Text != n.Text {
+	if (n.Kind == tree.Number || n.Kind == tree.Bool) && t == cty.String {
 		n.Kind, n.Text = tree.String, cmp.Or(n.Spelling, n.Text)
 	}
 	for i, item := range n.Items {
