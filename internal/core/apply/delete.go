@@ -29,6 +29,8 @@ type Deleter struct {
 	leaving []*deletion
 	// volumesUntil is the time until which a deleted job may still have its volumes attached.
 	volumesUntil time.Time
+	// directories has the IDs of the directories that this Deleter has moved to the recycle bin, by namespace.
+	directories map[string][]string
 }
 
 type deletion struct {
@@ -38,10 +40,17 @@ type deletion struct {
 }
 
 // Deleter returns a Deleter for one command.
-func (c *Cluster) Deleter() *Deleter { return &Deleter{cluster: c} }
+func (c *Cluster) Deleter() *Deleter {
+	return &Deleter{cluster: c, directories: map[string][]string{}}
+}
 
 // Delete deletes an object. While the object is in use, it waits for those that it deleted earlier.
 func (d *Deleter) Delete(ctx context.Context, o *Object) error {
+	if o.Kind == "namespace" {
+		if err := d.destroyDirectories(ctx, o.Name); err != nil {
+			return err
+		}
+	}
 	kind, _ := d.cluster.Kind(o.Kind)
 	err := kind.delete(ctx, o)
 	if problem.Is(err, problem.Conflict) {
@@ -60,11 +69,27 @@ func (d *Deleter) Delete(ctx context.Context, o *Object) error {
 	if err != nil {
 		return err
 	}
+	if v, _ := o.Stored.(*berthv1.Volume); v.GetState().GetDirectory() {
+		d.directories[o.Namespace] = append(d.directories[o.Namespace], v.GetState().GetId())
+	}
 	job, isJob := o.Stored.(*berthv1.Job)
 	deadline := time.Now().Add(releaseTimeout + stopTime(job))
 	if d.leaving = append(d.leaving, &deletion{Object: o, deadline: deadline}); isJob && deadline.After(d.volumesUntil) {
 		d.volumesUntil = deadline
 	}
+	return nil
+}
+
+// destroyDirectories destroys the directories that are deleted together with their namespace, which the recycle bin
+// would otherwise keep. Those that were deleted earlier stay.
+func (d *Deleter) destroyDirectories(ctx context.Context, namespace string) error {
+	for _, id := range d.directories[namespace] {
+		_, err := d.cluster.api.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id})
+		if err != nil && !problem.Is(err, problem.NotFound) {
+			return err
+		}
+	}
+	delete(d.directories, namespace)
 	return nil
 }
 

@@ -108,18 +108,6 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 }
 
 func (s namespaceService) DeleteNamespace(ctx context.Context, q *berthv1.DeleteNamespaceRequest) (*berthv1.DeleteNamespaceResponse, error) {
-	r, err := s.deleteNamespace(ctx, q)
-	// Programs delete a directory and then its namespace, which a volume in the recycle bin would prevent.
-	if err == nil || problem.From(err).Field != volumerules.DeletedDirectoriesField || !rpc.PermissionsOf(ctx).Allows(acl.Storage, q.GetName()) {
-		return r, err
-	}
-	if err := s.a.features.Storage.Volumes.PurgeDirectories(ctx, q.GetName()); err != nil {
-		return nil, err
-	}
-	return s.deleteNamespace(ctx, q)
-}
-
-func (s namespaceService) deleteNamespace(ctx context.Context, q *berthv1.DeleteNamespaceRequest) (*berthv1.DeleteNamespaceResponse, error) {
 	if q.GetName() == defaultNamespace {
 		return nil, problem.New(problem.Invalid, "name", "the namespace %q cannot be deleted", defaultNamespace)
 	}

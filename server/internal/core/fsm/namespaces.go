@@ -109,13 +109,7 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 		return problem.New(problem.Conflict, "namespace "+name, "the namespace still has variables, including %q", v.GetName()).
 			WithRemedy("run berth var delete -namespace %s %s", name, v.GetName())
 	}
-	var lastly error
 	for v := range a.Volumes(name) {
-		if volumerules.Deleted(v) && volumerules.IsDirectory(v) {
-			lastly = problem.New(problem.Conflict, volumerules.DeletedDirectoriesField, "namespace %q still has the directory %q in the recycle bin", name, volumerules.Name(v)).
-				WithRemedy("run berth recycle delete -namespace %s %s", name, v.GetState().GetId())
-			continue
-		}
 		if vm := volumerules.DeletedVMOf(a, v); vm != nil {
 			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has VM %q in the recycle bin", vm.Resource.GetName()).
 				WithRemedy("run berth recycle delete -namespace %s %s", name, vm.ID())
@@ -128,7 +122,7 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 			WithRemedy("run berth volume delete -namespace %s %s", name, v.GetName())
 	}
 	_, err := a.namespaceSettings(name, except)
-	return cmp.Or(a.checkNoImages(name), err, lastly)
+	return cmp.Or(a.checkNoImages(name), err)
 }
 
 // deleteLeftovers deletes the records of a namespace that do not prevent its deletion.

@@ -16,9 +16,6 @@ import (
 // DirectoryLevel is the feature level from which directories are volumes in a pool.
 const DirectoryLevel = 5
 
-// DeletedDirectoriesField is the field of the error for a namespace that is empty except for directories in its recycle bin.
-const DeletedDirectoriesField = "recycle_bin"
-
 // IsDirectory reports whether a volume, which may be nil, is a directory in a pool.
 func IsDirectory(v *berthv1.Volume) bool { return v.GetState().GetDirectory() }
 

@@ -14,19 +14,6 @@ func WantsDirectory(spec *berthv1.VolumeSpec) bool {
 	return spec.GetSizeMib() == 0 && spec.GetClone()+spec.GetImage() == ""
 }
 
-// PurgeDirectories destroys the directories in a namespace's recycle bin.
-func (m *Manager) PurgeDirectories(ctx context.Context, namespace string) error {
-	for _, v := range Bin(m.cfg.Store.View(), namespace) {
-		if !volumerules.IsDirectory(v) {
-			continue
-		}
-		if _, err := m.Delete(ctx, v, true, false); err != nil && !problem.Is(err, problem.NotFound) {
-			return err
-		}
-	}
-	return nil
-}
-
 // recordUsage applies the result of a directory's survey to its record.
 func recordUsage(x *berthv1.VolumeState, result *berthv1.VolumeResult) {
 	if x.Handle = result.GetHandle(); result.GetUsedMib() > 0 { // otherwise the node is still measuring it
