@@ -6,8 +6,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/berthd/berth/internal/lib/ordered"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/lib/ordered"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
