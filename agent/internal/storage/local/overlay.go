@@ -60,7 +60,7 @@ func (b *Backend) copyBase(ctx context.Context, from string, bytes int64, own, s
 	return nil
 }
 
-// linkOrCopy gives a base a second name, also if the filesystem permits no more links to it.
+// linkOrCopy creates a hard link to a base, or a copy if linking fails, as at the link limit.
 func linkOrCopy(ctx context.Context, from, to string) error {
 	if os.Link(from, to) == nil {
 		return nil
