@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -46,13 +47,7 @@ func (c *Cluster) Deleter() *Deleter {
 
 // Delete deletes an object. While the object is in use, it waits for those that it deleted earlier.
 func (d *Deleter) Delete(ctx context.Context, o *Object) error {
-	if o.Kind == "namespace" {
-		if err := d.destroyDirectories(ctx, o.Name); err != nil {
-			return err
-		}
-	}
-	kind, _ := d.cluster.Kind(o.Kind)
-	err := kind.delete(ctx, o)
+	err := d.try(ctx, o)
 	if problem.Is(err, problem.Conflict) {
 		d.addLeavingUsers(ctx, o)
 	}
@@ -61,7 +56,7 @@ func (d *Deleter) Delete(ctx context.Context, o *Object) error {
 			return ctx.Err()
 		}
 		d.dropGone(ctx)
-		if err = kind.delete(ctx, o); problem.Is(err, problem.Conflict) && len(d.leaving) > 0 && !d.leaving[0].reported && d.OnWait != nil {
+		if err = d.try(ctx, o); problem.Is(err, problem.Conflict) && len(d.leaving) > 0 && !d.leaving[0].reported && d.OnWait != nil {
 			d.leaving[0].reported = true
 			d.OnWait(d.leaving[0].Object)
 		}
@@ -80,17 +75,32 @@ func (d *Deleter) Delete(ctx context.Context, o *Object) error {
 	return nil
 }
 
-// destroyDirectories destroys the directories that are deleted together with their namespace, which the recycle bin
-// would otherwise keep. Those that were deleted earlier stay.
-func (d *Deleter) destroyDirectories(ctx context.Context, namespace string) error {
-	for _, id := range d.directories[namespace] {
-		_, err := d.cluster.api.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id})
+// try makes one attempt to delete an object. It destroys the directories that this Deleter has moved to a namespace's
+// recycle bin only if nothing else keeps the namespace from being deleted.
+func (d *Deleter) try(ctx context.Context, o *Object) error {
+	kind, _ := d.cluster.Kind(o.Kind)
+	refusal, own := kind.delete(ctx, o), d.directories[o.Name]
+	if o.Kind != "namespace" || len(own) == 0 || refusal == nil || problem.From(refusal).Field != storagekind.RecycledDirectoriesField {
+		return refusal
+	}
+	recycled, err := collect(VolumeObject, func(token string) ([]*berthv1.Volume, string, error) {
+		r, err := d.cluster.api.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: o.Name, Deleted: true, PageToken: token})
+		return r.GetVolumes(), r.GetNextPageToken(), err
+	})
+	if err != nil {
+		return err
+	}
+	idOf := func(v *Object) string { return stored[*berthv1.Volume](v).GetState().GetId() }
+	if slices.ContainsFunc(recycled, func(v *Object) bool { return !slices.Contains(own, idOf(v)) }) {
+		return refusal
+	}
+	for _, v := range recycled {
+		_, err := d.cluster.api.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: idOf(v)})
 		if err != nil && !problem.Is(err, problem.NotFound) {
 			return err
 		}
 	}
-	delete(d.directories, namespace)
-	return nil
+	return kind.delete(ctx, o)
 }
 
 // Wait returns once the deleted objects are gone, or have exceeded their time to stop.

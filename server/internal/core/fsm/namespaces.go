@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/resourcerules"
@@ -109,20 +110,25 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 		return problem.New(problem.Conflict, "namespace "+name, "the namespace still has variables, including %q", v.GetName()).
 			WithRemedy("run berth var delete -namespace %s %s", name, v.GetName())
 	}
+	var recycled error // last, because a client may then destroy these directories
 	for v := range a.Volumes(name) {
 		if vm := volumerules.DeletedVMOf(a, v); vm != nil {
 			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has VM %q in the recycle bin", vm.Resource.GetName()).
 				WithRemedy("run berth recycle delete -namespace %s %s", name, vm.ID())
 		}
-		if volumerules.Deleted(v) {
-			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
-				WithRemedy("run berth recycle delete -namespace %s %s", name, v.GetState().GetId())
+		if !volumerules.Deleted(v) {
+			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q", v.GetName()).
+				WithRemedy("run berth volume delete -namespace %s %s", name, v.GetName())
 		}
-		return problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q", v.GetName()).
-			WithRemedy("run berth volume delete -namespace %s %s", name, v.GetName())
+		refusal := problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
+			WithRemedy("run berth recycle delete -namespace %s %s", name, v.GetState().GetId())
+		if !volumerules.IsDirectory(v) || volumerules.Silent(a.Node(v.GetNodeId())) {
+			return refusal
+		}
+		refusal.Field, recycled = storagekind.RecycledDirectoriesField, refusal
 	}
 	_, err := a.namespaceSettings(name, except)
-	return cmp.Or(a.checkNoImages(name), err)
+	return cmp.Or(a.checkNoImages(name), err, recycled)
 }
 
 // deleteLeftovers deletes the records of a namespace that do not prevent its deletion.
