@@ -190,12 +190,16 @@ type Overlayer interface {
 	// CreateOverlay is like Create, but the image starts with the content of base, and does not depend on the file
 	// at base.Path afterwards. If it returns errors.ErrUnsupported, the manager copies the data.
 	CreateOverlay(ctx context.Context, img Image, base Base) error
+	// IsOverlay reports whether a complete image has a base.
+	IsOverlay(ctx context.Context, img Image) (bool, error)
 }
 
 // Base is a validated image file that never changes.
 type Base struct {
 	// Format is "raw" or "qcow2". Digest identifies the content.
 	Path, Format, Digest string
+	// ChargedBytes, unless 0, is the size with which the file counts against a quota. A larger file cannot be a base.
+	ChargedBytes int64
 }
 
 // MemoryStore is a Snapshotter that can store a VM's memory with a snapshot. DeleteSnapshot deletes both.

@@ -303,10 +303,15 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 	return &berthv1.DeleteImageResponse{Digests: cmd.GetDigests()}, err
 }
 
-// checkDeletable refuses an image that is needed. force does not apply to the disk of a template.
+// checkDeletable refuses an image that is needed. force does not apply to the disk of a template, or to the source of a new volume.
 func checkDeletable(ctx context.Context, view *state.View, i *berthv1.Image, force bool) error {
 	if of := diskOf(view, i); len(of) > 0 {
 		return errIsDisk(i, of, "delete")
+	}
+	for v := range view.CreatingVolumes() { // it may become an overlay, which keeps the image's quota only once it is ready
+		if ref := v.GetSpec().GetImage(); ref != "" && v.GetNamespace() == i.GetNamespace() && view.ResolveImage(v.GetNamespace(), ref).GetDigest() == i.GetDigest() {
+			return problem.New(problem.Conflict, "name", "volume %s is being created from image %s", v.GetName(), i.Ref()).WithRemedy("wait until the volume is ready, or delete it")
+		}
 	}
 	list := func(names []string) string {
 		return strings.Join(rpc.HideNames(rpc.PermissionsOf(ctx), names...), ", ")

@@ -24,8 +24,9 @@ func (b *Backend) CreateOverlay(ctx context.Context, img storage.Image, base sto
 	if err := unix.Stat(base.Path, &st); err != nil {
 		return &os.PathError{Op: "stat", Path: base.Path, Err: err}
 	}
-	// No quota counts a base, and a qcow2 file can hold any amount of data in addition to its content.
-	if metadata := img.Bytes/64 + 1<<20; !b.createsQcow2(img) || st.Blocks*512 > img.Bytes+metadata {
+	// A qcow2 file can hold any amount of data in addition to its content, and a conversion can inflate a charged image.
+	metadata := img.Bytes/64 + 1<<20
+	if !b.createsQcow2(img) || st.Blocks*512 > img.Bytes+metadata || base.ChargedBytes > 0 && min(st.Size, st.Blocks*512) > base.ChargedBytes {
 		return errors.ErrUnsupported
 	}
 	path, err := b.Stage(ctx, img)
@@ -41,6 +42,12 @@ func (b *Backend) CreateOverlay(ctx context.Context, img storage.Image, base sto
 		}
 	}
 	return createQcow2(ctx, dir, img.Bytes, base.Format)
+}
+
+// IsOverlay implements storage.Overlayer.
+func (b *Backend) IsOverlay(ctx context.Context, img storage.Image) (bool, error) {
+	q, err := b.inspectQcow2(ctx, img)
+	return q != nil && q.baseFormat != "", err
 }
 
 // copyBase copies a base for a new overlay, and offers it to later ones under the name shared.

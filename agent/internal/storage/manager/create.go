@@ -13,8 +13,8 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
-	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/internal/lib/bytesize"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -23,16 +23,23 @@ func (m *Manager) create(ctx context.Context, v *volume, order *berthv1.VolumeOr
 	if err := v.needKey(); err != nil {
 		return nil, err
 	}
-	return locked(ctx, m, v.key, func() (*berthv1.VolumeResult, error) {
+	return locked(ctx, m, v.key, func() (result *berthv1.VolumeResult, err error) {
+		base := v.takeBase()
 		switch {
 		case order.GetSource() != nil:
-			return m.clone(ctx, v, order.GetSource(), order.GetName())
+			base = order.GetSource().GetVolume().GetState().GetHandle()[storagekind.BaseHandle]
+			result, err = m.clone(ctx, v, order.GetSource(), order.GetName())
 		case v.spec.GetImage() != "":
-			return m.createFromImage(ctx, v, cmp.Or(order.GetName(), "auto"))
+			result, err = m.createFromImage(ctx, v, cmp.Or(order.GetName(), "auto"), base)
 		case v.spec.GetRestore() != "":
 			return m.restore(ctx, v, order, stream)
+		default:
+			return m.createEmpty(ctx, v)
 		}
-		return m.createEmpty(ctx, v)
+		if err != nil {
+			return nil, err
+		}
+		return result, v.reportBase(ctx, result, base)
 	})
 }
 
@@ -159,44 +166,6 @@ func convertInto(ctx context.Context, source, format string) func(string) error 
 	return func(path string) error {
 		_, err := storage.Run(ctx, "qemu-img", "convert", "-n", "-U", "--target-is-zero", "-t", "writeback", "-f", format, "-O", "raw", source, path)
 		return err
-	}
-}
-
-func (m *Manager) createFromImage(ctx context.Context, v *volume, format string) (*berthv1.VolumeResult, error) {
-	name := v.spec.GetImage()
-	if strings.Contains(name, "/") {
-		return nil, problem.New(problem.Invalid, "image", "%.80q is not the name of a cluster image", name)
-	}
-	store, err := m.images()
-	if err != nil {
-		return nil, err
-	}
-	base, release, err := store.Ensure(ctx, image.Source{Ref: name, Format: format}, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer func() {
-		release()
-		m.pruneImages(ctx)
-	}()
-	if err := v.fit(base.VirtualSize, "the image"); err != nil {
-		return nil, err
-	}
-	if overlayer, ok := v.backend.(storage.Overlayer); ok {
-		result, err := m.build(ctx, v, recipe{cloned: true, allocate: func() (map[string]string, error) {
-			return nil, overlayer.CreateOverlay(ctx, v.image, storage.Base{Path: base.Path, Format: base.Format, Digest: base.Digest})
-		}})
-		if !errors.Is(err, errors.ErrUnsupported) {
-			return result, err
-		}
-	}
-	return m.fillDevice(ctx, v, convertInto(ctx, base.Path, base.Format))
-}
-
-// pruneImages deletes the fetched images to which no overlay has a link.
-func (m *Manager) pruneImages(ctx context.Context) {
-	if store, err := m.images(); err == nil {
-		_, _ = store.Tidy(ctx) // the next call tries again
 	}
 }
 

@@ -17,7 +17,6 @@ import (
 // State is the part of the cluster's state that the checks read.
 type State interface {
 	volumerules.State
-	ImagesIn(namespace string) iter.Seq[*berthv1.Image]
 	ContainerContents(namespace string) iter.Seq2[string, uint64]
 }
 

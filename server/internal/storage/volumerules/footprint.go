@@ -5,6 +5,7 @@ import (
 
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/footprint"
 )
@@ -27,13 +28,34 @@ func requested(stored, next *berthv1.Volume) uint64 {
 
 // NamespaceMiB returns what counts against a namespace's storage quota.
 func NamespaceMiB(s State, namespace string) uint64 {
-	sum := ownDiskMiB(s, namespace, "") + bytesize.CeilMiB(s.ImageBytes(namespace))
+	sum := ownDiskMiB(s, namespace, "") + bytesize.CeilMiB(s.ImageBytes(namespace)) + deletedBaseMiB(s, namespace)
 	for v := range s.Volumes(namespace) {
 		if !lost(s, v) {
 			sum += Footprint(v)
 		}
 	}
 	return sum
+}
+
+// deletedBaseMiB returns the size of the images that a namespace no longer has, but that its overlays keep. The deletion
+// of such an image therefore frees no quota.
+func deletedBaseMiB(s State, namespace string) (sum uint64) {
+	bases := map[string]uint64{}
+	for v := range s.Volumes(namespace) {
+		if digest, bytes, ok := storagekind.ParseBase(v.GetState().GetHandle()[storagekind.BaseHandle]); ok && !lost(s, v) {
+			bases[digest] = bytes
+		}
+	}
+	if len(bases) == 0 {
+		return 0
+	}
+	for i := range s.ImagesIn(namespace) {
+		delete(bases, i.GetDigest())
+	}
+	for _, bytes := range bases {
+		sum += bytes
+	}
+	return bytesize.CeilMiB(sum)
 }
 
 // lost reports whether a volume's node was removed. Such a volume does not count against quotas, so that

@@ -42,6 +42,7 @@ type State interface {
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
 	ProvisionedMiB(pool, nodeID string) uint64
 	ImageBytes(namespace string) uint64
+	ImagesIn(namespace string) iter.Seq[*berthv1.Image]
 	ResolveImage(namespace, ref string) *berthv1.Image
 	NodeCount() int
 	AllocsByJob(namespace, job string) iter.Seq[*berthv1.Alloc]

@@ -249,6 +249,11 @@ func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.Volume
 	access.Volume.Name = volumerules.Name(v)
 	// The size excludes the usual state volumes, which gain nothing from qcow2.
 	access.AllowQcow2 = view.FeatureLevel() >= qcow2Level && v.GetState().GetSizeMib() > berthv1.StateVolumeMiB
+	if v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetImage() != "" && access.GetAllowQcow2() {
+		if image := view.ResolveImage(v.GetNamespace(), v.GetSpec().GetImage()); image.GetNamespace() != "" && len(v.GetState().GetHandle()) == 0 {
+			access.Volume.State.Handle = map[string]string{storagekind.BaseHandle: storagekind.FormatBase(image.GetDigest(), image.GetSize())}
+		}
+	}
 	for _, s := range access.GetVolume().GetState().GetSnapshots() {
 		s.Name = volumerules.StoredName(s) // agents know a snapshot only by its name in the pool
 	}
