@@ -1,5 +1,5 @@
 // Package nbd is a client for QEMU's NBD servers. The driver qemu reads disks and dirty bitmaps with it, and
-// package nbdfile reads and writes volumes.
+// the packages nbdfile and extents read and write volumes.
 package nbd
 
 import (
@@ -184,9 +184,18 @@ func (c *Client) Do(q Request, data []byte) error {
 	} else {
 		out = data
 	}
-	if err := c.send(out, uint32(requestMagic), q); err != nil {
+	if err := c.Send(q, out); err != nil {
 		return err
 	}
+	return c.Await(in)
+}
+
+// Send begins a request, with the payload of a write. Each needs a call of Await. The server may complete requests in any
+// order, so a read must be the only one in flight.
+func (c *Client) Send(q Request, data []byte) error { return c.send(data, uint32(requestMagic), q) }
+
+// Await receives the reply to one request. in receives the payload of a read.
+func (c *Client) Await(in []byte) error {
 	var reply struct {
 		Magic, Error uint32
 		_            uint64

@@ -1,4 +1,4 @@
-// Package extents reads and writes the data of a sparse file or a block device.
+// Package extents reads and writes the data of a sparse file, a block device or an NBD export.
 //
 // A child process does the I/O. If the agent had a file open on hung storage, every process that it
 // starts would hang while closing its inherited descriptor. The child is this binary, run as
@@ -174,7 +174,7 @@ func writeFrame(w io.Writer, offset int64, data []byte) error {
 }
 
 func read(path string, from, size int64, emit func(offset int64, data []byte) error) error {
-	f, err := os.Open(path)
+	f, err := open(path, os.O_RDONLY)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func read(path string, from, size int64, emit func(offset int64, data []byte) er
 }
 
 func write(path string, size int64, overwrite bool, in io.Reader) error {
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	f, err := open(path, os.O_WRONLY)
 	if err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func write(path string, size int64, overwrite bool, in io.Reader) error {
 
 // applyFrames calls put with each frame, and gap with each range of the first size bytes that no frame covers.
 // It then syncs f.
-func applyFrames(f *os.File, size int64, in io.Reader, put func(offset int64, data []byte) error, gap func(from, to int64) error) error {
+func applyFrames(f device, size int64, in io.Reader, put func(offset int64, data []byte) error, gap func(from, to int64) error) error {
 	buffer, dirty, writeback := make([]byte, MaxChunk), 0, startWriteback(f)
 	defer close(writeback)
 	for end := int64(0); ; {
@@ -254,7 +254,7 @@ func applyFrames(f *os.File, size int64, in io.Reader, put func(offset int64, da
 }
 
 // startWriteback starts to write the dirty pages of f whenever the channel receives, until it is closed.
-func startWriteback(f *os.File) chan<- struct{} {
+func startWriteback(f device) chan<- struct{} {
 	requests, fd := make(chan struct{}, 1), int(f.Fd())
 	go func() {
 		for range requests {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/stack"
 	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/storage/storagekind"
@@ -96,10 +97,20 @@ func (m *Manager) fill(ctx context.Context, v *volume, write func(path string) e
 
 // fillDevice builds a volume from the bytes of its decrypted content. write can skip zeros.
 func (m *Manager) fillDevice(ctx context.Context, v *volume, write func(path string) error) (*berthv1.VolumeResult, error) {
-	return m.build(ctx, v, deviceRecipe(ctx, v, write))
+	return m.build(ctx, v, deviceRecipe(ctx, v, func(s *stack.Stack) error {
+		path, err := s.Open(ctx)
+		if err == nil {
+			err = write(path)
+		}
+		if err == nil {
+			_, err = storage.Run(ctx, "sync", path)
+		}
+		return err
+	}))
 }
 
-func deviceRecipe(ctx context.Context, v *volume, write func(path string) error) recipe {
+// deviceRecipe calls write with the closed layers of a device that reads as zeros. write must sync.
+func deviceRecipe(ctx context.Context, v *volume, write func(*stack.Stack) error) recipe {
 	return recipe{fill: func(a *attachment) error {
 		if err := a.writeHeader(ctx); err != nil {
 			return err
@@ -109,14 +120,7 @@ func deviceRecipe(ctx context.Context, v *volume, write func(path string) error)
 				return err
 			}
 		}
-		path, err := a.stack().Open(ctx)
-		if err == nil {
-			err = write(path)
-		}
-		if err == nil {
-			_, err = storage.Run(ctx, "sync", path)
-		}
-		return err
+		return write(a.stack())
 	}}
 }
 

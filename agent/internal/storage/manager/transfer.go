@@ -34,7 +34,7 @@ func (d digest) add(offset int64, data []byte) {
 
 // scan passes the chunks of an attachment to emit, and returns their digest.
 func (a *attachment) scan(ctx context.Context, emit func(*berthv1.FileChunk) error) ([]byte, error) {
-	path, err := a.rawStack().Open(ctx)
+	path, err := a.rawStack().OpenForExtents(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (m *Manager) send(ctx context.Context, v *volume, snapshot string, stream S
 func (m *Manager) receive(ctx context.Context, v *volume, stream Stream) (*berthv1.VolumeResult, error) {
 	in := &receiver{stream: stream, size: v.image.Bytes, sum: newDigest(v.image.Bytes)}
 	fill := func(a *attachment) error {
-		path, err := a.rawStack().Open(ctx)
+		path, err := a.rawStack().OpenForExtents(ctx)
 		if err != nil {
 			return err
 		}

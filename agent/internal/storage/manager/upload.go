@@ -8,6 +8,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/extents"
+	"github.com/berthd/berth/agent/internal/storage/stack"
 	"github.com/berthd/berth/internal/lib/flowcontrol"
 	"github.com/berthd/berth/internal/vm/disksum"
 	"github.com/berthd/berth/problem"
@@ -23,7 +24,11 @@ func (m *Manager) upload(ctx context.Context, v *volume, stream Stream) (*berthv
 		return nil, problem.New(problem.Invalid, "", "volume %s is not a disk", v.image.Label)
 	}
 	in := &uploaded{stream: stream, size: v.bytes()}
-	r := deviceRecipe(ctx, v, func(path string) error {
+	r := deviceRecipe(ctx, v, func(s *stack.Stack) error {
+		path, err := s.OpenForExtents(ctx)
+		if err != nil {
+			return err
+		}
 		if err := extents.Write(ctx, path, in.size, false, in.next); problem.Is(err, problem.Exhausted) { // its text has the node's paths
 			return storage.Full("no space is left for volume " + v.image.Label)
 		} else if err != nil {
@@ -40,7 +45,7 @@ func (m *Manager) upload(ctx context.Context, v *volume, stream Stream) (*berthv
 			return err
 		}
 		return m.withAttachment(ctx, v, v.key, storage.Use{ReadOnly: true}, func(a *attachment) error {
-			path, err := a.stack().Open(ctx)
+			path, err := a.stack().OpenForExtents(ctx)
 			if err != nil {
 				return err
 			}

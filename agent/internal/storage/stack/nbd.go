@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"os/exec"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/agent/internal/storage/nbdfile"
 	"github.com/berthd/berth/problem"
 )
@@ -54,4 +56,37 @@ func (s *Stack) hasFUSEExport(ctx context.Context) (bool, error) {
 func (s *Stack) startNBDFile(ctx context.Context) error {
 	mounted := func() bool { return storage.MountAt(s.private(exportFile)) != nil }
 	return s.nbdDaemon().Start(ctx, s.private(""), exportTimeout, mounted, nbdfile.Command(nbdSocket, exportFile, s.discards())...)
+}
+
+// keepBuffers keeps glibc from mapping new pages for each of QEMU's requests, which costs a third of its CPU time.
+const keepBuffers = "GLIBC_TUNABLES=glibc.malloc.mmap_threshold=16777216:glibc.malloc.trim_threshold=33554432"
+
+// OpenForExtents is like Open, for package extents. For a qcow2 image, it returns an NBD socket, which is faster than
+// the export's file. The stack must be closed before it is opened again.
+func (s *Stack) OpenForExtents(ctx context.Context) (string, error) {
+	if s.Device.Blockdev["driver"] != "qcow2" || len(s.Key) > 0 || s.limited() {
+		return s.Open(ctx)
+	}
+	disk := s.protocol()
+	file, _ := disk["file"].(map[string]any)
+	image, _ := file["filename"].(string)
+	if err := errors.Join(storage.Need("qemu-storage-daemon"), os.MkdirAll(s.private(""), 0o700), os.Symlink(image, s.private(extents.ImageLink))); err != nil {
+		return "", err
+	}
+	if disk["node-name"], disk["read-only"] = "disk", s.ReadOnly; !s.ReadOnly {
+		disk["discard"], disk["detect-zeroes"] = "unmap", "unmap"
+	}
+	node, _ := json.Marshal(disk) // only plain values
+	export, _ := json.Marshal(map[string]any{"type": "nbd", "id": "export", "node-name": "disk", "name": extents.Export, "writable": !s.ReadOnly})
+	ready := func() bool { // older daemons write the pid file before they listen
+		_, pidErr := os.Lstat(s.private(readyFile))
+		_, socketErr := os.Lstat(s.private(nbdSocket))
+		return pidErr == nil && socketErr == nil
+	}
+	err := s.daemon().Start(ctx, s.private(""), exportTimeout, ready, "env", keepBuffers, "qemu-storage-daemon", "--pidfile", readyFile,
+		"--blockdev", string(node), "--nbd-server", "addr.type=unix,addr.path="+nbdSocket, "--export", string(export))
+	if err != nil {
+		return "", problem.New(problem.Unavailable, "", "cannot open the volume: %w", err)
+	}
+	return s.private(nbdSocket), nil
 }

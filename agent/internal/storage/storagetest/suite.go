@@ -72,6 +72,7 @@ func Run(t *testing.T, p Pool, slow func(testing.TB)) {
 		{"Crashes", testCrashes, false, false},
 		{"Qcow2Choice", testQcow2Choice, false, !p.Qcow2},
 		{"Qcow2Overlay", testQcow2Overlay, true, !p.Qcow2},
+		{"Qcow2Upload", testQcow2Upload, true, !p.Qcow2},
 		{"Qcow2InUse", testQcow2InUse, true, !p.Qcow2},
 		{"Qcow2Conversion", testQcow2Conversion, false, !p.Qcow2},
 		{"Qcow2Charges", testQcow2Charges, false, !p.Qcow2},
