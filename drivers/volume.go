@@ -66,6 +66,10 @@ type Commit struct {
 	Write func() error `json:"-"`
 }
 
+// StateFile returns the path at which a restore that could not call the driver, because the VM cannot start, leaves
+// the backup's file of the kind FileState. The file exists only if the last such operation was a whole restore.
+func (c *Commit) StateFile() string { return c.File + ".state" }
+
 // SnapshotVolumes is the part of a snapshot that the pools take.
 type SnapshotVolumes struct {
 	ID string

@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -103,11 +104,17 @@ func (w *watchers) enter(state, reason string) {
 
 func (w *watchers) emit(event string) { w.change(event, func(*drivers.Condition) {}) }
 
-// queueEvent queues an event for the first observer, which attaches after the task has started.
+// queueEvent is like emit, but keeps the event if the first observer has yet to attach, as when the task starts.
 func (w *watchers) queueEvent(event string) {
 	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.pending = event
+	observed := len(w.observers) > 0
+	if !observed {
+		w.pending = strings.TrimPrefix(w.pending+"; "+event, "; ")
+	}
+	w.mu.Unlock()
+	if observed {
+		w.emit(event)
+	}
 }
 
 // Observe implements drivers.Observer.

@@ -49,6 +49,9 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	}
 	// The state is "running", "prelaunch", "paused" or "postmigrate".
 	r, err := t.commitRunning()
+	if err == nil && r.Resuming {
+		r, err = t.settleResume(r)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -92,10 +92,10 @@ func (t *task) commitThen(index *snapshot.Index, commit *drivers.Commit, replace
 }
 
 // resolveCommit cancels the pending change in a VM's index if its commit has not been written. It also cancels one
-// that was abandoned, if a later restore or revert has replaced the state volume while the VM could not start.
+// that was abandoned, if a later restore or revert has replaced the volumes while the VM could not start.
 func resolveCommit(spec *drivers.Task, index *snapshot.Index) error {
 	commit := index.Commit
-	if commit == nil && (index.Restore || index.Revert != "") && stateVolumeOf(spec) != nil {
+	if commit == nil && (index.Restore || index.Revert+index.Resume != "") {
 		commit = index.Written
 	}
 	if commit == nil {
@@ -106,13 +106,32 @@ func resolveCommit(spec *drivers.Task, index *snapshot.Index) error {
 		return unavailable("reading the outcome of a restore", err)
 	}
 	if !strings.HasSuffix(string(record), commit.Suffix) && (index.Commit != nil || len(record) > 0) {
-		index.Revert, index.RevertDisks, index.Restore = "", nil, false
+		index.Revert, index.RevertDisks, index.Resume, index.Restore = "", nil, "", false
+		if index.Commit == nil && stateVolumeOf(spec) == nil {
+			if index.Restore, err = stageLaterState(spec, commit); err != nil {
+				return err
+			}
+		}
 	}
 	index.Commit = nil
 	if err = stateDir(homeDir(spec)).write(indexFile, index); err == nil && !index.Restore {
 		dropRestored(spec)
 	}
 	return err
+}
+
+// stageLaterState replaces the staged files of an abandoned restore with the state that a later restore has left in
+// commit.StateFile. It reports whether there is any.
+func stageLaterState(spec *drivers.Task, commit *drivers.Commit) (bool, error) {
+	if _, err := os.Stat(commit.StateFile()); errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	b, err := openBackup([]drivers.DiskLayers{{Kind: drivers.FileState, Files: []string{commit.StateFile()}}})
+	if err != nil {
+		return false, err
+	}
+	dropRestored(spec)
+	return true, b.state.write(filepath.Join(homeDir(spec), vmStateFile+restoredSuffix))
 }
 
 // finishInterrupted completes or cancels a revert or a restore that a crash has left in the index. The next start

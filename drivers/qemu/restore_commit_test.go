@@ -15,10 +15,21 @@ import (
 
 // A restore is cancelled while it writes the volumes, so its firmware state is still staged at the next start.
 func TestLaterRestorePrevailsOverCancelledOne(t *testing.T) {
-	for record, want := range map[string]string{"reverted first": "staged", "": "staged", "reverted second": "from the state volume"} {
+	for _, c := range []struct {
+		stateVolume, record string
+		// later is the state of the backup that the second restore has left, if that was a whole one.
+		later, want string
+	}{
+		{"state", "reverted first", "", "staged"},
+		{"state", "", "", "staged"},
+		{"state", "reverted second", "later", "current"},
+		{"", "reverted first", "later", "staged"},
+		{"", "reverted second", "later", "later"},
+		{"", "reverted second", "", "current"},
+	} {
 		spec := &drivers.Task{
 			Name: "vm", Dirs: drivers.Dirs{Shared: t.TempDir(), Task: t.TempDir(), State: t.TempDir()},
-			Config:  &structpb.Struct{Fields: map[string]*structpb.Value{"state_volume": structpb.NewStringValue("state")}},
+			Config:  &structpb.Struct{Fields: map[string]*structpb.Value{"state_volume": structpb.NewStringValue(c.stateVolume)}},
 			Volumes: []drivers.Volume{{Name: "state"}},
 		}
 		must := func(errs ...error) {
@@ -35,12 +46,15 @@ func TestLaterRestorePrevailsOverCancelledOne(t *testing.T) {
 
 		commit := &drivers.Commit{File: filepath.Join(t.TempDir(), "progress"), Suffix: "first", Write: func() error { return nil }}
 		must((&task{spec: spec}).commitThen(&snapshot.Index{Restore: true}, commit, func() error { return nil })())
-		if record != "" { // otherwise the VM starts on another node
-			must(os.WriteFile(commit.File, []byte(record), 0o600))
+		if c.record != "" { // otherwise the VM starts on another node
+			must(os.WriteFile(commit.File, []byte(c.record), 0o600))
 		}
-		must(os.WriteFile(vars, []byte("from the state volume"), 0o600), restoreFromIndex(t.Context(), spec))
-		if got, _ := os.ReadFile(vars); string(got) != want {
-			t.Errorf("after %q, the UEFI variables are %q, want %q", record, got, want)
+		if c.later != "" {
+			must((&vmState{Files: stateFiles{machine.FirmwareVars: []byte(c.later)}}).write(commit.StateFile()))
+		}
+		must(os.WriteFile(vars, []byte("current"), 0o600), restoreFromIndex(t.Context(), spec))
+		if got, _ := os.ReadFile(vars); string(got) != c.want {
+			t.Errorf("%+v: the UEFI variables are %q", c, got)
 		}
 	}
 }

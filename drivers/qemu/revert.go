@@ -119,7 +119,8 @@ func (t *task) resumeFrom(ctx context.Context, e *snapshot.Entry, disks []snapsh
 		err = problem.New(problem.Unavailable, "", "cannot load the snapshot's memory, so the VM was restarted from the snapshot's disks: %w", err)
 		return errors.Join(err, restart(nil))
 	}
-	err = errors.Join(growLive(ctx, mon, r.Machine), mon.Continue(ctx))
+	_, err = t.settleResume(r)
+	err = errors.Join(err, growLive(ctx, mon, r.Machine), mon.Continue(ctx))
 	t.watchers.setState(stateRunning, "reverted to snapshot "+e.Name)
 	return asProblem(ctx, err)
 }
@@ -152,7 +153,7 @@ func (t *task) revertedBy(ctx context.Context, mon *qmp.Monitor, m *machine.Mach
 // revertStopped is like restartFrom for a stopped VM, whose disks are not open.
 func (t *task) revertStopped(ctx context.Context, index *snapshot.Index, event string, replaceVolumes func() error) error {
 	err := t.renewGeneration()
-	if err == nil {
+	if index.Resume = ""; err == nil {
 		err = t.saveSnapshotIndex(index)
 	}
 	if err == nil {
@@ -201,6 +202,9 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 	if err != nil {
 		return err
 	}
+	if index.Resume = ""; memory != nil {
+		index.Resume = memory.Name
+	}
 	if err := t.saveSnapshotIndex(index); err != nil {
 		return err
 	}
@@ -223,6 +227,7 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 	}
 	var p *process
 	paused := memory != nil && memory.stream == nil
+	r.Resuming = memory != nil
 	if r.resetForLaunch(paused); memory == nil || paused {
 		p, err = t.d.launch(ctx, t.latest, r.Config, r, nil)
 	} else {
@@ -232,10 +237,13 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	if t.reportHardware(r); !paused {
-		t.watchers.setState(stateRunning, event)
+	if t.reportHardware(r); paused {
+		return nil
 	}
-	return nil
+	if t.watchers.setState(stateRunning, event); r.Resuming {
+		_, err = t.settleResume(r)
+	}
+	return err
 }
 
 // resetForLaunch clears what a record holds about a QEMU that has exited.

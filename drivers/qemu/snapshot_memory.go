@@ -154,3 +154,25 @@ func (t *task) awaitMemory(ctx context.Context, p *process) error {
 	}
 	return mon.Continue(ctx)
 }
+
+// endResume clears the snapshot.Index.Resume of a VM. Unless the memory has been loaded, it reports that the VM boots.
+func (t *task) endResume(loaded bool) error {
+	index, err := t.snapshots()
+	if err != nil || index.Resume == "" {
+		return err
+	}
+	if !loaded {
+		t.watchers.queueEvent("the revert to snapshot " + index.Resume + " was interrupted before its memory was loaded, so the VM boots from the snapshot's disks")
+	}
+	index.Resume = ""
+	return t.saveSnapshotIndex(index)
+}
+
+// settleResume completes the record of a QEMU that a revert has launched for a snapshot's memory. That QEMU is still
+// paused only if the revert was interrupted before the load. The caller holds the operation lock.
+func (t *task) settleResume(r *record) (*record, error) {
+	if err := t.endResume(!r.Paused); err != nil {
+		return nil, err
+	}
+	return t.update(func(r *record) { r.Resuming, r.Paused = false, false })
+}

@@ -78,6 +78,9 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	}
 	vm.reportHardware(r)
 	vm.reportMissingFeatures(ctx)
+	if err := vm.endResume(false); err != nil {
+		return nil, err
+	}
 	if c.GetIoThreads() > 0 && r.Machine.HasUnsafeIOThreads(d.host.get(ctx)) {
 		vm.watchers.queueEvent("io_threads needs QEMU 9.0 on this node; the disks use QEMU's main thread")
 	}

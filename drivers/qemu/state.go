@@ -68,6 +68,8 @@ type record struct {
 	// Paused means that the vCPUs should be stopped. Why is the human-readable reason.
 	Paused bool   `json:"paused,omitempty"`
 	Why    string `json:"why,omitempty"`
+	// Resuming means that QEMU was launched for snapshot.Index.Resume, which has yet to be cleared.
+	Resuming bool `json:"resuming,omitempty"`
 	// Killed means that the driver is killing QEMU.
 	Killed bool `json:"killed,omitempty"`
 	// RestBy is the deadline of an incoming post-copy migration; zero once all memory has arrived

@@ -1,10 +1,12 @@
 package qemu_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/berthd/berth/drivers"
@@ -127,4 +129,32 @@ func TestSnapshotWithVolumesAndMemory(t *testing.T) {
 	f.wantPatterns(raw, map[int]int{0: 1})
 	path, format := diskFile(diskDir(task), "own")
 	f.run("qemu-io", "-r", "-U", "-f", format, "-c", "read -P 1 0 4k", path)
+
+	// Only the start after an interrupted revert reports that the VM boots.
+	task.Config = f.task(f.haltedVM(disks()...)).Config
+	f.restart(task)
+	f.wantBootEvent(task, false)
+	if f.d.ResumeWith(f.ctx(), task.ID, "s", memory, true, drivers.Devices{}, nil, func() error { return context.Canceled }) == nil {
+		t.Fatal("the revert succeeded without its volumes")
+	}
+	for _, want := range []bool{true, false} {
+		f.restart(task)
+		f.wantBootEvent(task, want)
+	}
+}
+
+// wantBootEvent checks whether a VM's first observer learns that it boots instead of resuming.
+func (f *fixture) wantBootEvent(t *drivers.Task, want bool) {
+	f.Helper()
+	ctx, cancel := context.WithCancel(f.ctx())
+	defer cancel()
+	var events string
+	_ = f.d.Observe(ctx, t.ID, func(c drivers.Condition) {
+		if events += c.Event; c.State == "running" {
+			cancel()
+		}
+	})
+	if strings.Contains(events, "snapshot s was interrupted") != want {
+		f.Errorf("the events are %q", events)
+	}
 }

@@ -51,7 +51,8 @@ func (m *Manager) Close(ctx context.Context, alloc string, keep ...string) error
 	}
 	if failures == nil && len(keep) == 0 {
 		if last := m.revertOf(alloc); strings.HasPrefix(last.read(), reverted) {
-			_ = last.clear() // the allocation's ID is never used again
+			// The allocation's ID is never used again.
+			_ = errors.Join(progressFile(m.commitOf(&berthv1.VMOperation{AllocId: alloc}).StateFile()).clear(), last.clear())
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -113,7 +114,9 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, str
 	switch {
 	case err != nil:
 	case d == nil:
-		err = replace()
+		if err = leaveState(m.commitOf(op), layers); err == nil {
+			err = replace()
+		}
 	case source.GetVolumesOnly():
 		err = d.RevertWith(ctx, id, "of backup "+source.GetId(), false, drivers.Devices{}, m.commitOf(op), replace)
 	default:
@@ -126,6 +129,19 @@ func (m *Manager) restoreVM(ctx context.Context, order *berthv1.VolumeOrder, str
 		return &failed
 	}
 	return err
+}
+
+// leaveState stores a backup's UEFI variables and TPM state, if layers has them, for the VM's next start.
+func leaveState(commit *drivers.Commit, layers []drivers.DiskLayers) error {
+	i := slices.IndexFunc(layers, func(l drivers.DiskLayers) bool { return l.Kind == drivers.FileState && len(l.Files) > 0 })
+	if i < 0 {
+		return nil
+	}
+	state, err := os.ReadFile(layers[i].Files[len(layers[i].Files)-1])
+	if err != nil {
+		return err
+	}
+	return progressFile(commit.StateFile()).write(string(state))
 }
 
 // overwriteMember writes a member's part of a backup to its unused volume. It is not atomic, so the caller must repeat

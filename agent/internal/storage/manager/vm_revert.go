@@ -59,6 +59,9 @@ func (m *Manager) revertVM(ctx context.Context, order *berthv1.VolumeOrder, stre
 	d, id, err := m.vmOf(op)
 	switch {
 	case errors.Is(err, errNotRunning) && m.cannotStart(op.GetAllocId(), members):
+		if err := progressFile(m.commitOf(op).StateFile()).clear(); err != nil {
+			return err
+		}
 	case errors.Is(err, errNotRunning) && !slices.ContainsFunc(members, func(x *member) bool { return x.attached != nil }):
 		return problem.New(problem.Conflict, "alloc_id", "the VM has exited").WithRemedy("revert it when it has started again")
 	case err != nil:

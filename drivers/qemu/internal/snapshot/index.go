@@ -25,6 +25,8 @@ type Index struct {
 	Revert string `json:"revert,omitempty"`
 	// RevertDisks names the disks to revert.
 	RevertDisks []string `json:"revert_disks,omitempty"`
+	// Resume names the snapshot whose memory the VM has yet to load. A start that finds it boots instead, and reports that.
+	Resume string `json:"resume,omitempty"`
 	// Restore means that staged backup disks replace the VM's disks before its next start.
 	Restore bool `json:"restore,omitempty"`
 	// Commit, unless nil, must have been written for Revert or Restore to take effect.
