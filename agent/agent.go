@@ -76,8 +76,6 @@ type Agent struct {
 	// hardware is the latest inventory, without reservations; guarded by nodeMu.
 	hardware *berthv1.Hardware
 	clock    clockMonitor
-	// retained is the content of the recycle bin; guarded by nodeMu.
-	retained []*berthv1.RetainedDisk
 	// storages are probed whenever the node is fingerprinted.
 	storages storageProber
 	// dnsAddress is the DNS listener's address; nil or "" if there is none.

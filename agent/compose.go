@@ -18,7 +18,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Layout: runner.Layout{Data: a.cfg.DataDir, Secrets: a.secretsDir(), Storage: a.cfg.Storage},
 		Driver: func(name string) drivers.Driver { return a.drivers[name] },
 		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(), Egress: a.cfg.Egress, Peers: a.blobFetcher,
-		FetchDisk: a.fetchDisk, FetchRetainedDisk: a.fetchRetainedDisk, ReportDisks: a.reportDisks, Drainer: a.drainer,
+		Volumes: poolServers{a}, Drainer: a.drainer,
 		Shim: a.cfg.Shim, PoolShares: a.sharedDirectories,
 		Slurm: func() (berthv1.SlurmServiceClient, error) {
 			a.mu.Lock()

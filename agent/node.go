@@ -150,9 +150,6 @@ func changedFields(old, n *berthv1.Node) []string {
 			fields = append(fields, k)
 		}
 	}
-	if len(old.GetRetainedDisks()) != len(n.GetRetainedDisks()) {
-		fields = append(fields, "recycle bin")
-	}
 	if old.GetAddress() != n.GetAddress() || !slices.Equal(old.GetHostAddresses(), n.GetHostAddresses()) {
 		fields = append(fields, "addresses")
 	}
@@ -206,7 +203,7 @@ func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *be
 
 // addAgentState adds the agent's settings and conditions to the node.
 func (a *Agent) addAgentState(n *berthv1.Node) {
-	n.RetainedDisks, n.Announcements = a.retained, a.announcer.Report()
+	n.Announcements = a.announcer.Report()
 	n.Volumes, n.StoragePools = a.volumes.List(), a.pools.Pools()
 	settings := a.reloadable.Load()
 	n.Meta, n.Taints = settings.meta, a.withPressureTaint(settings.taints)

@@ -87,6 +87,14 @@ func (s poolServers) CloseVolume(ctx context.Context, q *berthv1.OpenVolumeReque
 	return s.client().CloseVolume(ctx, q)
 }
 
+func (s poolServers) OpenInstanceVolume(ctx context.Context, q *berthv1.OpenInstanceVolumeRequest) (*berthv1.OpenInstanceVolumeResponse, error) {
+	return s.client().OpenInstanceVolume(ctx, q)
+}
+
+func (s poolServers) ReportInstanceVolumes(ctx context.Context, q *berthv1.ReportInstanceVolumesRequest) (*berthv1.ReportInstanceVolumesResponse, error) {
+	return s.client().ReportInstanceVolumes(ctx, q)
+}
+
 func (s poolServers) Resolve(ctx context.Context, name string) (string, error) {
 	return s.client().Images().Resolve(ctx, name)
 }

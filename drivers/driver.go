@@ -168,11 +168,12 @@ type Dirs struct {
 	Logs string
 	// State holds the driver's sockets, pid files and recovery data. The task cannot see it.
 	State string
-	// Storage maps the names of shared storage to their directories. Place is the task's
-	// subdirectory in each of them. A replacement task uses the same subdirectory on any host. See
-	// package storage.
+	// Storage maps the names of shared storage to their directories. Place is a relative path that
+	// names the task, and is the same for a replacement on any host. See package storage.
 	Storage map[string]string
 	Place   string
+	// Home is the task's subdirectory on its shared storage. If it is empty, Place is that directory.
+	Home string
 }
 
 // LogPolicy limits a task's logs, per stream. The driver writes <task>.<stream>.<n> in Dirs.Logs,

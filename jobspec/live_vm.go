@@ -34,6 +34,9 @@ func (m *vmChecker) obstacle(next *vmChecker, ports bool) string {
 	if m.task.SharedStorage() != next.task.SharedStorage() {
 		return "a running VM cannot move to other shared storage, which needs another lease"
 	}
+	if onlyShared := func(t *berthv1.Task) bool { return (&berthv1.Group{Tasks: []*berthv1.Task{t}}).Leased() }; onlyShared(m.task) && !onlyShared(next.task) {
+		return "a running VM whose disks are all on shared storage has no directory on its node for another"
+	}
 	if reason := m.hotplugObstacle(next, ports); reason != "" {
 		return reason
 	}

@@ -51,8 +51,8 @@ func (c *checker) backup(g *berthv1.Group, path string) {
 		return
 	}
 	hasVolumeDisks := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return len(t.VolumeDisks()) > 0 })
-	if !g.HasPersistentDisks() && !hasVolumeDisks || g.MetalTask() != nil {
-		c.add(path, "put the block in the volume that holds the data", "the group has no VM with disks")
+	if !g.HasPersistentDisks() && !hasVolumeDisks && !g.GetStateful().GetStickyDisk() || g.MetalTask() != nil {
+		c.add(path, "put the block in the volume that holds the data", "the group has no VM with disks, and no sticky disk")
 	}
 	if schedule := g.GetBackup().GetSchedule(); schedule != "" {
 		if err := cron.Check(schedule); err != nil {

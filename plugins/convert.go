@@ -18,7 +18,7 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		Dirs: &berthv1.DriverDirs{
 			Alloc: t.Dirs.Alloc, Shared: t.Dirs.Shared, Task: t.Dirs.Task,
 			Secrets: t.Dirs.Secrets, Logs: t.Dirs.Logs, State: t.Dirs.State,
-			Storage: t.Dirs.Storage, Place: t.Dirs.Place,
+			Storage: t.Dirs.Storage, Place: t.Dirs.Place, Home: t.Dirs.Home,
 		},
 		LogMaxFiles: uint32(max(t.Logs.MaxFiles, 0)), LogMaxFileBytes: uint64(max(t.Logs.MaxFileBytes, 0)),
 		KillSignal: t.KillSignal, KillTimeout: durationpb.New(t.KillTimeout),
@@ -40,7 +40,7 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 		Dirs: drivers.Dirs{
 			Alloc: d.GetAlloc(), Shared: d.GetShared(), Task: d.GetTask(),
 			Secrets: d.GetSecrets(), Logs: d.GetLogs(), State: d.GetState(),
-			Storage: d.GetStorage(), Place: d.GetPlace(),
+			Storage: d.GetStorage(), Place: d.GetPlace(), Home: d.GetHome(),
 		},
 		Logs:       drivers.LogPolicy{MaxFiles: int(t.GetLogMaxFiles()), MaxFileBytes: int64(t.GetLogMaxFileBytes())},
 		KillSignal: t.GetKillSignal(), KillTimeout: t.GetKillTimeout().AsDuration(),

@@ -16,13 +16,16 @@ type vmChecks struct {
 	tasks []*berthv1.Task
 	// keepsDisks is set if the VMs of an instance's next allocation are the same ones.
 	keepsDisks bool
-	after      Predecessor
+	// ownVolume is set if those disks are in the instance's volume, on its node.
+	ownVolume bool
+	after     Predecessor
 }
 
 func newVMChecks(job *berthv1.Job, group *berthv1.Group) (c vmChecks) {
 	for _, t := range group.GetTasks() {
 		if t.HasVirtualCPUs() {
 			c.tasks = append(c.tasks, t)
+			c.ownVolume = job.KeepsLocalDisks(group.GetName())
 			c.keepsDisks = c.keepsDisks || job.KeepsDisks(group.GetName()) || t.SharedStorage() != "" || len(t.VolumeDisks()) > 0
 		}
 	}
@@ -37,6 +40,7 @@ func (c *vmChecks) key() string {
 		fmt.Fprintf(&b, " vm=%q%t%q", t.GuestArch(), t.NeedsNestingHost(), []string{t.MachineTypeOn("amd64", h.GetMachineType()), t.MachineTypeOn("arm64", h.GetMachineType())})
 		fmt.Fprint(&b, hasMounts(t), hasDevices(t), strconv.Quote(cpuModelOf(t)))
 		b.WriteString(c.after.hardwareKey(h))
+		fmt.Fprint(&b, c.needsVolumeAgent(h))
 	}
 	return b.String() + c.after.emulatedOn
 }
@@ -49,6 +53,12 @@ func (c *vmChecks) hardware(t *berthv1.Task) *berthv1.VMHardware {
 	return c.after.alloc.VMHardware(t.GetName())
 }
 
+// needsVolumeAgent reports whether an agent of feature level 4 would wait for the disks of a VM with some hardware. Only
+// later agents report hardware. A live migration brings the disks.
+func (c *vmChecks) needsVolumeAgent(h *berthv1.VMHardware) bool {
+	return h != nil && c.ownVolume && !c.after.live
+}
+
 // failures continues staticChecks.failures. It reports whether the caller wants more.
 func (c *vmChecks) failures(n *berthv1.Node, yield func(name, detail string) bool) bool {
 	for _, t := range c.tasks {
@@ -59,6 +69,9 @@ func (c *vmChecks) failures(n *berthv1.Node, yield func(name, detail string) boo
 		h := c.hardware(t)
 		if h.GetVersion() > berthv1.OriginalHardware && n.AgentFeatureLevel() < berthv1.VMHardwareLevel {
 			return yield("agent", "agent must be upgraded to support the VM's hardware")
+		}
+		if c.needsVolumeAgent(h) && n.AgentFeatureLevel() < berthv1.VMHardwareLevel {
+			return yield("agent", "agent must be upgraded to open the instance's volume")
 		}
 		if host == nil {
 			continue // the node's driver decides

@@ -146,7 +146,7 @@ func TestNodeIsLimitedToItsAllocations(t *testing.T) {
 	s := startSecuredServer(t, api.AuthEnforce, nil)
 	owner := s.newNode()
 	task := &berthv1.Task{Name: "t", Driver: "mock", Templates: []*berthv1.Template{{Data: `/var/log {{ (var "used").k }}`, Destination: "local/f"}}}
-	job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{task}}}}
+	job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{{Name: "g", Stateful: &berthv1.Stateful{StickyDisk: true}, Tasks: []*berthv1.Task{task}}}}
 	orPanic(berthv1.NewJobServiceClient(s.conn).RegisterJob(s.admin, &berthv1.RegisterJobRequest{Job: job}))
 	alloc := owner.await(func(m *berthv1.ServerMessage) bool { return len(m.GetAssignments().GetAllocs()) > 0 }).GetAssignments().GetAllocs()[0].GetId()
 	other := s.newNode()
@@ -164,6 +164,11 @@ func TestNodeIsLimitedToItsAllocations(t *testing.T) {
 	rpc := berthv1.NewAgentServiceClient(s.dial(other.keys.ClientTLS()))
 	s.want(errorOf(s.session(other.keys.ClientTLS(), owner.id)), wrongNode)
 	s.want(errorOf(orPanic(rpc.FetchDisk(s.ctx, &berthv1.FetchDiskRequest{NodeId: owner.id, AllocId: alloc})).Recv()), wrongNode)
+	// After NotFound, an old agent would start with empty disks.
+	s.want(errorOf(orPanic(rpc.FetchDisk(s.ctx, &berthv1.FetchDiskRequest{NodeId: other.id, AllocId: alloc})).Recv()), "Unavailable")
+	s.want(errorOf(rpc.OpenInstanceVolume(s.ctx, &berthv1.OpenInstanceVolumeRequest{NodeId: owner.id, AllocId: alloc})), wrongNode)
+	s.want(errorOf(rpc.OpenInstanceVolume(s.ctx, &berthv1.OpenInstanceVolumeRequest{NodeId: other.id, AllocId: alloc})), "is to run on this node")
+	s.want(errorOf(rpc.ReportInstanceVolumes(s.ctx, &berthv1.ReportInstanceVolumesRequest{NodeId: owner.id})), wrongNode)
 	s.want(errorOf(rpc.AnnounceRestart(s.ctx, &berthv1.AnnounceRestartRequest{NodeId: owner.id})), wrongNode)
 	s.want(errorOf(rpc.SignChassis(s.ctx, &berthv1.SignChassisRequest{NodeId: owner.id})), wrongNode)
 	s.want(errorOf(orPanic(rpc.DrainAlloc(s.ctx, &berthv1.DrainAllocRequest{NodeId: owner.id, AllocId: alloc})).Recv()), wrongNode)

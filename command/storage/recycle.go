@@ -17,7 +17,7 @@ import (
 // RecycleCommands returns `berth recycle`.
 func RecycleCommands(a *cli.App) *cobra.Command {
 	return a.Group("recycle", "List, restore and delete retained disks, and deleted VMs and volumes",
-		"VM disks and sticky disks that are no longer in use go to the recycle bin on their node. They are kept for 7 days, or for the time set by stateful.recycle. Deleted VMs and volumes are kept for 7 days.",
+		"VM disks and sticky disks that are no longer in use go to the recycle bin. They are kept for 7 days, or for the time set by stateful.recycle. Deleted VMs and volumes are kept for 7 days.",
 		recycleList(a), recycleRestore(a), recycleDelete(a))
 }
 

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -28,7 +29,7 @@ func storageNameOf(t *drivers.Task) string {
 // uses shared storage, and local otherwise.
 func homeDir(t *drivers.Task) string {
 	if shared := storageNameOf(t); shared != "" {
-		return filepath.Join(t.Dirs.Storage[shared], t.Dirs.Place)
+		return filepath.Join(t.Dirs.Storage[shared], cmp.Or(t.Dirs.Home, t.Dirs.Place))
 	}
 	return localDir(t)
 }

@@ -2,7 +2,7 @@
 // CephFS or GlusterFS. A storage has the same name on all hosts, and a marker file (MarkFile) that
 // distinguishes it from an empty mount point.
 //
-// Each task has one directory per storage (Place), derived from its job, group, index and name, so
+// Each task has one directory per storage (drivers.Dirs.Home, or Place if an earlier release created it), so
 // that its replacement finds it on any host. The directory is used under a lease (package lease).
 package storage
 

@@ -141,6 +141,7 @@ var faultOperations = []diskOperation{
 	{"guest poweroff", (*markedVM).powerOff},
 	{"host reboot", func(v *markedVM) { v.outage(true) }},
 	{"agent outage", func(v *markedVM) { v.outage(false) }},
+	{"upgrade from feature level 4", (*markedVM).upgrade},
 }
 
 // callOperations returns the operations of all RPCs in the schema.
@@ -267,7 +268,7 @@ func (v *markedVM) renameGroup() {
 		old := v.runningID()
 		v.group, v.task = names[0], names[1]
 		v.replace()
-		q := &berthv1.RestoreRetainedDiskRequest{DiskId: v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == old }), AllocId: v.runningID()}
+		q := &berthv1.RestoreRetainedDiskRequest{DiskId: v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == old }), AllocId: v.runningID()}
 		v.whileProtected(func() { v.wantRefused(v.recycle().RestoreRetainedDisk(v.t.Context(), q)) })
 		v.must(v.recycle().RestoreRetainedDisk(v.t.Context(), q))
 		v.disturb()
@@ -291,14 +292,14 @@ func (v *markedVM) removeHost() {
 		time.Sleep(longOutage)
 		v.wantRefused(nodes.RemoveNode(v.t.Context(), remove))
 		r, err := v.recycle().ListRetainedDisks(v.t.Context(), &berthv1.ListRetainedDisksRequest{NodeId: a.GetNodeId()})
-		if v.must(r, err); !slices.ContainsFunc(r.GetInstanceDisks(), func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() && d.GetDisk() == "data" }) {
+		if v.must(r, err); !slices.ContainsFunc(r.GetInstanceDisks(), func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() && d.GetDisk() == "data" }) {
 			v.t.Errorf("the disks on the node are %v", r.GetInstanceDisks())
 		}
 	})
 	v.must(nodes.RemoveNode(v.t.Context(), remove))
 	v.want("", "")
 	h.start()
-	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() }))
+	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() }))
 }
 
 // lastFrame reads a copy to its end.

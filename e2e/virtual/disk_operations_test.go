@@ -81,7 +81,7 @@ func (v *markedVM) scale() {
 	v.must(jobs.ScaleJob(v.t.Context(), zero))
 	v.disturb()
 	v.collect()
-	v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() })
+	v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() })
 	v.run()
 }
 
@@ -125,7 +125,7 @@ func (v *markedVM) loseHost() {
 	v.want("", "")
 	v.collect()
 	h.start()
-	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() }))
+	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() }))
 }
 
 // keepOld has the VM replaced during an outage, and the replacement stopped afterwards.
@@ -150,30 +150,37 @@ func (v *markedVM) purge() {
 	v.stop(true)
 	v.run()
 	v.want("", "")
-	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() }))
+	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() }))
+}
+
+func (v *markedVM) saveSnapshot() (file []byte) {
+	save, err := berthv1.NewOperatorServiceClient(v.conn()).SaveSnapshot(v.t.Context(), &berthv1.SaveSnapshotRequest{})
+	v.must(nil, err)
+	for chunk, err := save.Recv(); !errors.Is(err, io.EOF); chunk, err = save.Recv() {
+		v.must(nil, err)
+		file = append(file, chunk.GetData()...)
+	}
+	return file
+}
+
+func (v *markedVM) loadSnapshot(file []byte) {
+	restore, err := berthv1.NewOperatorServiceClient(v.conn()).RestoreSnapshot(v.t.Context())
+	v.must(nil, err)
+	for data := range slices.Chunk(file, 64<<10) {
+		v.must(nil, restore.Send(&berthv1.SnapshotChunk{Data: data}))
+	}
+	v.must(restore.CloseAndRecv())
 }
 
 // restoreSnapshot restores a snapshot of the servers' state that was taken before change.
 func (v *markedVM) restoreSnapshot(change func()) {
-	operator := berthv1.NewOperatorServiceClient(v.conn())
-	save, err := operator.SaveSnapshot(v.t.Context(), &berthv1.SaveSnapshotRequest{})
-	v.must(nil, err)
-	var chunks []*berthv1.SnapshotChunk
-	for chunk, err := save.Recv(); !errors.Is(err, io.EOF); chunk, err = save.Recv() {
-		v.must(nil, err)
-		chunks = append(chunks, chunk)
-	}
+	file := v.saveSnapshot()
 	change()
 	v.mark(v.marker + ", after the snapshot")
 	if v.rng.IntN(2) == 0 {
 		v.collect()
 	}
-	restore, err := operator.RestoreSnapshot(v.t.Context())
-	v.must(nil, err)
-	for _, chunk := range chunks {
-		v.must(nil, restore.Send(chunk))
-	}
-	v.must(restore.CloseAndRecv())
+	v.loadSnapshot(file)
 	v.disturb()
 	v.wantMarker()
 	v.confirm() // the snapshot may have an older job, and later operations expect v's

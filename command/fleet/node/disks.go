@@ -15,7 +15,7 @@ import (
 func (a *app) warnNodeVolumes(ctx context.Context, c *client.Client, n *berthv1.Node) {
 	list, _ := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: "*", Filter: fmt.Sprintf("node_id == %q", n.GetId())}) // the caller may lack access
 	for _, v := range list.GetVolumes() {
-		if v.GetNodeId() == n.GetId() && v.GetType() != berthv1.VolumeHost {
+		if v.GetNodeId() == n.GetId() && v.GetType() != berthv1.VolumeHost && v.GetState().GetInstance() == nil { // see warnNodeDisks
 			a.Warn([]string{fmt.Sprintf("volume %s/%s is on the node; its jobs wait until the node returns or the volume is replaced", v.GetNamespace(), v.GetName())})
 		}
 	}
@@ -36,14 +36,14 @@ func (a *app) warnNodeDisks(ctx context.Context, c *client.Client, n *berthv1.No
 			instances = append(instances, instance)
 		}
 		name := cmp.Or(d.GetDisk(), "sticky disk")
-		names[instance], current[d.GetId()] = append(names[instance], name), true
+		names[instance], current[d.GetAllocId()] = append(names[instance], name), true
 	}
 	slices.Sort(instances)
 	for _, instance := range instances {
 		a.Warn([]string{fmt.Sprintf("this abandons the disks of %s (%s); the instance starts elsewhere with empty disks", instance, strings.Join(names[instance], ", "))})
 	}
 	for _, d := range r.GetDisks() {
-		if !current[d.GetId()] && d.GetCopiedTo() == "" {
+		if (!current[d.GetAllocId()] || d.GetDisk() != "") && d.GetCopiedTo() == "" {
 			a.Warn([]string{fmt.Sprintf("the recycled disks %s of %s cannot be restored unless the node returns", d.GetId(), d.Instance())})
 		}
 	}

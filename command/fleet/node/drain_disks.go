@@ -57,8 +57,8 @@ func (w *drainWatch) isStranded(allocs []*berthv1.Alloc) bool {
 // noteRemainingDisks warns about the data of instances that are not running, which a drain does not move.
 func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
 	for _, d := range w.disks.GetDisks() {
-		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetId() && a.GetNextAlloc() != "" })
-		if d.GetCopiedTo() == "" && !moved {
+		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetAllocId() && a.GetNextAlloc() != "" })
+		if d.GetCopiedTo() == "" && (!moved || d.GetDisk() != "") {
 			w.progressf("Unused disks of %s remain on the node (%s). List them with: %s\n", d.Instance(), ui.ShortID(d.GetId()), w.Qualify(d.GetNamespace(), "berth recycle list"))
 		}
 	}

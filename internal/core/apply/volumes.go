@@ -46,7 +46,7 @@ func (h volumes) get(ctx context.Context, id ID) (*Object, error) {
 func (h volumes) list(ctx context.Context, namespace string) ([]*Object, error) {
 	return collect(VolumeObject, func(token string) ([]*berthv1.Volume, string, error) {
 		r, err := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: namespace, PageToken: token})
-		owned := func(v *berthv1.Volume) bool { return v.GetState().GetVm() != "" }
+		owned := func(v *berthv1.Volume) bool { return v.GetState().GetVm() != "" || v.GetState().GetInstance() != nil }
 		return slices.DeleteFunc(r.GetVolumes(), owned), r.GetNextPageToken(), err
 	})
 }

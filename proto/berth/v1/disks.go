@@ -29,6 +29,22 @@ func (x *Job) KeepsLocalDisks(group string) bool {
 	return x.KeepsDisks(group) && !x.GroupNamed(group).Leased()
 }
 
+// HasInstanceVolume reports whether each instance of the named group keeps its data in a volume of its own.
+// The disks of a bare-metal machine stay in the machine.
+func (x *Job) HasInstanceVolume(group string) bool {
+	return x.KeepsDisks(group) && x.GroupNamed(group).MetalTask() == nil
+}
+
+// HasStickyFiles reports whether the group's sticky disk is used by a task that is not a VM with disks.
+func (g *Group) HasStickyFiles() bool {
+	return g.GetStateful().GetStickyDisk() && slices.ContainsFunc(g.GetTasks(), func(t *Task) bool { return !t.HasPersistentDisks() })
+}
+
+// SameVM reports whether two directories are those of the same task on the same storage.
+func (x *SharedDirectory) SameVM(o *SharedDirectory) bool {
+	return x.GetStorage() == o.GetStorage() && x.GetTask() == o.GetTask()
+}
+
 // DiskRetention returns how long the group's unused disks are kept, and whether the spec sets the
 // retention explicitly.
 func (g *Group) DiskRetention() (retention time.Duration, explicit bool) {

@@ -1890,6 +1890,7 @@ type DriverDirs struct {
 	State         string                 `protobuf:"bytes,6,opt,name=state,proto3" json:"state,omitempty"`
 	Storage       map[string]string      `protobuf:"bytes,7,rep,name=storage,proto3" json:"storage,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Place         string                 `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
+	Home          string                 `protobuf:"bytes,9,opt,name=home,proto3" json:"home,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1976,6 +1977,13 @@ func (x *DriverDirs) GetStorage() map[string]string {
 func (x *DriverDirs) GetPlace() string {
 	if x != nil {
 		return x.Place
+	}
+	return ""
+}
+
+func (x *DriverDirs) GetHome() string {
+	if x != nil {
+		return x.Home
 	}
 	return ""
 }
@@ -4283,7 +4291,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
 	"\x04args\x18\x03 \x03(\tR\x04args\x12\x10\n" +
 	"\x03env\x18\x04 \x03(\tR\x03env\x123\n" +
-	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xa1\x02\n" +
+	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xb5\x02\n" +
 	"\n" +
 	"DriverDirs\x12\x14\n" +
 	"\x05alloc\x18\x01 \x01(\tR\x05alloc\x12\x16\n" +
@@ -4293,7 +4301,8 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04logs\x18\x05 \x01(\tR\x04logs\x12\x14\n" +
 	"\x05state\x18\x06 \x01(\tR\x05state\x12;\n" +
 	"\astorage\x18\a \x03(\v2!.berth.v1.DriverDirs.StorageEntryR\astorage\x12\x14\n" +
-	"\x05place\x18\b \x01(\tR\x05place\x1a:\n" +
+	"\x05place\x18\b \x01(\tR\x05place\x12\x12\n" +
+	"\x04home\x18\t \x01(\tR\x04home\x1a:\n" +
 	"\fStorageEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x95\x02\n" +

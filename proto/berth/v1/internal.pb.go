@@ -667,7 +667,7 @@ var File_berth_v1_internal_proto protoreflect.FileDescriptor
 
 const file_berth_v1_internal_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x1dberth/v1/cluster_backup.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
+	"\x17berth/v1/internal.proto\x12\bberth.v1\x1a\x1dberth/v1/cluster_backup.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x1eberth/v1/instance_volume.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/session.proto\x1a\x18berth/v1/telemetry.proto\x1a\x1bberth/v1/volume_order.proto\"V\n" +
 	"\x13RegisterNodeRequest\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\"2\n" +
@@ -702,7 +702,8 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xdc\b\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xa8\n" +
+	"\n" +
 	"\x0fInternalService\x12M\n" +
 	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
 	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
@@ -712,7 +713,9 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\vRecordUsage\x12\x1c.berth.v1.RecordUsageRequest\x1a\x1d.berth.v1.RecordUsageResponse\x12U\n" +
 	"\x0eMarkRestarting\x12 .berth.v1.AnnounceRestartRequest\x1a!.berth.v1.AnnounceRestartResponse\x12F\n" +
 	"\x0fAddVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12P\n" +
-	"\x12RemoveVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12D\n" +
+	"\x12RemoveVolumeWriter\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12a\n" +
+	"\x14AssignInstanceVolume\x12#.berth.v1.OpenInstanceVolumeRequest\x1a$.berth.v1.OpenInstanceVolumeResponse\x12g\n" +
+	"\x14AdoptInstanceVolumes\x12&.berth.v1.ReportInstanceVolumesRequest\x1a'.berth.v1.ReportInstanceVolumesResponse\x12D\n" +
 	"\tJoinSwarm\x12\x1a.berth.v1.FindPeersRequest\x1a\x1b.berth.v1.FindPeersResponse\x12N\n" +
 	"\vRecordBlobs\x12\x1e.berth.v1.AnnounceBlobsRequest\x1a\x1f.berth.v1.AnnounceBlobsResponse\x12G\n" +
 	"\n" +
@@ -736,35 +739,39 @@ func file_berth_v1_internal_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_internal_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_internal_proto_goTypes = []any{
-	(*RegisterNodeRequest)(nil),     // 0: berth.v1.RegisterNodeRequest
-	(*RegisterNodeResponse)(nil),    // 1: berth.v1.RegisterNodeResponse
-	(*ClaimNodeRequest)(nil),        // 2: berth.v1.ClaimNodeRequest
-	(*ClaimNodeResponse)(nil),       // 3: berth.v1.ClaimNodeResponse
-	(*NodeHolder)(nil),              // 4: berth.v1.NodeHolder
-	(*ReportAllocsRequest)(nil),     // 5: berth.v1.ReportAllocsRequest
-	(*ReportAllocsResponse)(nil),    // 6: berth.v1.ReportAllocsResponse
-	(*TouchNodesRequest)(nil),       // 7: berth.v1.TouchNodesRequest
-	(*TouchNodesResponse)(nil),      // 8: berth.v1.TouchNodesResponse
-	(*RecordUsageRequest)(nil),      // 9: berth.v1.RecordUsageRequest
-	(*RecordUsageResponse)(nil),     // 10: berth.v1.RecordUsageResponse
-	(*LocateNodeRequest)(nil),       // 11: berth.v1.LocateNodeRequest
-	(*LocateNodeResponse)(nil),      // 12: berth.v1.LocateNodeResponse
-	(*Node)(nil),                    // 13: berth.v1.Node
-	(*UsageReport)(nil),             // 14: berth.v1.UsageReport
-	(*AnnounceRestartRequest)(nil),  // 15: berth.v1.AnnounceRestartRequest
-	(*OpenVolumeRequest)(nil),       // 16: berth.v1.OpenVolumeRequest
-	(*FindPeersRequest)(nil),        // 17: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),    // 18: berth.v1.AnnounceBlobsRequest
-	(*StreamFrame)(nil),             // 19: berth.v1.StreamFrame
-	(*FetchImageRequest)(nil),       // 20: berth.v1.FetchImageRequest
-	(*ImageFiles)(nil),              // 21: berth.v1.ImageFiles
-	(*AnnounceRestartResponse)(nil), // 22: berth.v1.AnnounceRestartResponse
-	(*VolumeAccess)(nil),            // 23: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),     // 24: berth.v1.CloseVolumeResponse
-	(*FindPeersResponse)(nil),       // 25: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),   // 26: berth.v1.AnnounceBlobsResponse
-	(*CopyImageResponse)(nil),       // 27: berth.v1.CopyImageResponse
-	(*ImageChunk)(nil),              // 28: berth.v1.ImageChunk
+	(*RegisterNodeRequest)(nil),           // 0: berth.v1.RegisterNodeRequest
+	(*RegisterNodeResponse)(nil),          // 1: berth.v1.RegisterNodeResponse
+	(*ClaimNodeRequest)(nil),              // 2: berth.v1.ClaimNodeRequest
+	(*ClaimNodeResponse)(nil),             // 3: berth.v1.ClaimNodeResponse
+	(*NodeHolder)(nil),                    // 4: berth.v1.NodeHolder
+	(*ReportAllocsRequest)(nil),           // 5: berth.v1.ReportAllocsRequest
+	(*ReportAllocsResponse)(nil),          // 6: berth.v1.ReportAllocsResponse
+	(*TouchNodesRequest)(nil),             // 7: berth.v1.TouchNodesRequest
+	(*TouchNodesResponse)(nil),            // 8: berth.v1.TouchNodesResponse
+	(*RecordUsageRequest)(nil),            // 9: berth.v1.RecordUsageRequest
+	(*RecordUsageResponse)(nil),           // 10: berth.v1.RecordUsageResponse
+	(*LocateNodeRequest)(nil),             // 11: berth.v1.LocateNodeRequest
+	(*LocateNodeResponse)(nil),            // 12: berth.v1.LocateNodeResponse
+	(*Node)(nil),                          // 13: berth.v1.Node
+	(*UsageReport)(nil),                   // 14: berth.v1.UsageReport
+	(*AnnounceRestartRequest)(nil),        // 15: berth.v1.AnnounceRestartRequest
+	(*OpenVolumeRequest)(nil),             // 16: berth.v1.OpenVolumeRequest
+	(*OpenInstanceVolumeRequest)(nil),     // 17: berth.v1.OpenInstanceVolumeRequest
+	(*ReportInstanceVolumesRequest)(nil),  // 18: berth.v1.ReportInstanceVolumesRequest
+	(*FindPeersRequest)(nil),              // 19: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),          // 20: berth.v1.AnnounceBlobsRequest
+	(*StreamFrame)(nil),                   // 21: berth.v1.StreamFrame
+	(*FetchImageRequest)(nil),             // 22: berth.v1.FetchImageRequest
+	(*ImageFiles)(nil),                    // 23: berth.v1.ImageFiles
+	(*AnnounceRestartResponse)(nil),       // 24: berth.v1.AnnounceRestartResponse
+	(*VolumeAccess)(nil),                  // 25: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),           // 26: berth.v1.CloseVolumeResponse
+	(*OpenInstanceVolumeResponse)(nil),    // 27: berth.v1.OpenInstanceVolumeResponse
+	(*ReportInstanceVolumesResponse)(nil), // 28: berth.v1.ReportInstanceVolumesResponse
+	(*FindPeersResponse)(nil),             // 29: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),         // 30: berth.v1.AnnounceBlobsResponse
+	(*CopyImageResponse)(nil),             // 31: berth.v1.CopyImageResponse
+	(*ImageChunk)(nil),                    // 32: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
 	13, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
@@ -780,30 +787,34 @@ var file_berth_v1_internal_proto_depIdxs = []int32{
 	15, // 10: berth.v1.InternalService.MarkRestarting:input_type -> berth.v1.AnnounceRestartRequest
 	16, // 11: berth.v1.InternalService.AddVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
 	16, // 12: berth.v1.InternalService.RemoveVolumeWriter:input_type -> berth.v1.OpenVolumeRequest
-	17, // 13: berth.v1.InternalService.JoinSwarm:input_type -> berth.v1.FindPeersRequest
-	18, // 14: berth.v1.InternalService.RecordBlobs:input_type -> berth.v1.AnnounceBlobsRequest
-	11, // 15: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
-	19, // 16: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	20, // 17: berth.v1.InternalService.CopyImage:input_type -> berth.v1.FetchImageRequest
-	20, // 18: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	21, // 19: berth.v1.InternalService.FindImageFiles:input_type -> berth.v1.ImageFiles
-	1,  // 20: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 21: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
-	6,  // 22: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	8,  // 23: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	10, // 24: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
-	22, // 25: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
-	23, // 26: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
-	24, // 27: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
-	25, // 28: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
-	26, // 29: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	12, // 30: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	19, // 31: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	27, // 32: berth.v1.InternalService.CopyImage:output_type -> berth.v1.CopyImageResponse
-	28, // 33: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	21, // 34: berth.v1.InternalService.FindImageFiles:output_type -> berth.v1.ImageFiles
-	20, // [20:35] is the sub-list for method output_type
-	5,  // [5:20] is the sub-list for method input_type
+	17, // 13: berth.v1.InternalService.AssignInstanceVolume:input_type -> berth.v1.OpenInstanceVolumeRequest
+	18, // 14: berth.v1.InternalService.AdoptInstanceVolumes:input_type -> berth.v1.ReportInstanceVolumesRequest
+	19, // 15: berth.v1.InternalService.JoinSwarm:input_type -> berth.v1.FindPeersRequest
+	20, // 16: berth.v1.InternalService.RecordBlobs:input_type -> berth.v1.AnnounceBlobsRequest
+	11, // 17: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
+	21, // 18: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
+	22, // 19: berth.v1.InternalService.CopyImage:input_type -> berth.v1.FetchImageRequest
+	22, // 20: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	23, // 21: berth.v1.InternalService.FindImageFiles:input_type -> berth.v1.ImageFiles
+	1,  // 22: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 23: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 24: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 25: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	10, // 26: berth.v1.InternalService.RecordUsage:output_type -> berth.v1.RecordUsageResponse
+	24, // 27: berth.v1.InternalService.MarkRestarting:output_type -> berth.v1.AnnounceRestartResponse
+	25, // 28: berth.v1.InternalService.AddVolumeWriter:output_type -> berth.v1.VolumeAccess
+	26, // 29: berth.v1.InternalService.RemoveVolumeWriter:output_type -> berth.v1.CloseVolumeResponse
+	27, // 30: berth.v1.InternalService.AssignInstanceVolume:output_type -> berth.v1.OpenInstanceVolumeResponse
+	28, // 31: berth.v1.InternalService.AdoptInstanceVolumes:output_type -> berth.v1.ReportInstanceVolumesResponse
+	29, // 32: berth.v1.InternalService.JoinSwarm:output_type -> berth.v1.FindPeersResponse
+	30, // 33: berth.v1.InternalService.RecordBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	12, // 34: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	21, // 35: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	31, // 36: berth.v1.InternalService.CopyImage:output_type -> berth.v1.CopyImageResponse
+	32, // 37: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	23, // 38: berth.v1.InternalService.FindImageFiles:output_type -> berth.v1.ImageFiles
+	22, // [22:39] is the sub-list for method output_type
+	5,  // [5:22] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -817,6 +828,7 @@ func file_berth_v1_internal_proto_init() {
 	file_berth_v1_cluster_backup_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_image_peer_proto_init()
+	file_berth_v1_instance_volume_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_session_proto_init()
 	file_berth_v1_telemetry_proto_init()

@@ -21,21 +21,23 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	InternalService_RegisterNode_FullMethodName       = "/berth.v1.InternalService/RegisterNode"
-	InternalService_ClaimNode_FullMethodName          = "/berth.v1.InternalService/ClaimNode"
-	InternalService_ReportAllocs_FullMethodName       = "/berth.v1.InternalService/ReportAllocs"
-	InternalService_TouchNodes_FullMethodName         = "/berth.v1.InternalService/TouchNodes"
-	InternalService_RecordUsage_FullMethodName        = "/berth.v1.InternalService/RecordUsage"
-	InternalService_MarkRestarting_FullMethodName     = "/berth.v1.InternalService/MarkRestarting"
-	InternalService_AddVolumeWriter_FullMethodName    = "/berth.v1.InternalService/AddVolumeWriter"
-	InternalService_RemoveVolumeWriter_FullMethodName = "/berth.v1.InternalService/RemoveVolumeWriter"
-	InternalService_JoinSwarm_FullMethodName          = "/berth.v1.InternalService/JoinSwarm"
-	InternalService_RecordBlobs_FullMethodName        = "/berth.v1.InternalService/RecordBlobs"
-	InternalService_LocateNode_FullMethodName         = "/berth.v1.InternalService/LocateNode"
-	InternalService_Relay_FullMethodName              = "/berth.v1.InternalService/Relay"
-	InternalService_CopyImage_FullMethodName          = "/berth.v1.InternalService/CopyImage"
-	InternalService_SendImage_FullMethodName          = "/berth.v1.InternalService/SendImage"
-	InternalService_FindImageFiles_FullMethodName     = "/berth.v1.InternalService/FindImageFiles"
+	InternalService_RegisterNode_FullMethodName         = "/berth.v1.InternalService/RegisterNode"
+	InternalService_ClaimNode_FullMethodName            = "/berth.v1.InternalService/ClaimNode"
+	InternalService_ReportAllocs_FullMethodName         = "/berth.v1.InternalService/ReportAllocs"
+	InternalService_TouchNodes_FullMethodName           = "/berth.v1.InternalService/TouchNodes"
+	InternalService_RecordUsage_FullMethodName          = "/berth.v1.InternalService/RecordUsage"
+	InternalService_MarkRestarting_FullMethodName       = "/berth.v1.InternalService/MarkRestarting"
+	InternalService_AddVolumeWriter_FullMethodName      = "/berth.v1.InternalService/AddVolumeWriter"
+	InternalService_RemoveVolumeWriter_FullMethodName   = "/berth.v1.InternalService/RemoveVolumeWriter"
+	InternalService_AssignInstanceVolume_FullMethodName = "/berth.v1.InternalService/AssignInstanceVolume"
+	InternalService_AdoptInstanceVolumes_FullMethodName = "/berth.v1.InternalService/AdoptInstanceVolumes"
+	InternalService_JoinSwarm_FullMethodName            = "/berth.v1.InternalService/JoinSwarm"
+	InternalService_RecordBlobs_FullMethodName          = "/berth.v1.InternalService/RecordBlobs"
+	InternalService_LocateNode_FullMethodName           = "/berth.v1.InternalService/LocateNode"
+	InternalService_Relay_FullMethodName                = "/berth.v1.InternalService/Relay"
+	InternalService_CopyImage_FullMethodName            = "/berth.v1.InternalService/CopyImage"
+	InternalService_SendImage_FullMethodName            = "/berth.v1.InternalService/SendImage"
+	InternalService_FindImageFiles_FullMethodName       = "/berth.v1.InternalService/FindImageFiles"
 )
 
 // InternalServiceClient is the client API for InternalService service.
@@ -60,6 +62,10 @@ type InternalServiceClient interface {
 	AddVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error)
 	// RemoveVolumeWriter commits an agent's CloseVolume; leader only.
 	RemoveVolumeWriter(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error)
+	// AssignInstanceVolume commits an agent's OpenInstanceVolume; leader only.
+	AssignInstanceVolume(ctx context.Context, in *OpenInstanceVolumeRequest, opts ...grpc.CallOption) (*OpenInstanceVolumeResponse, error)
+	// AdoptInstanceVolumes commits an agent's ReportInstanceVolumes; leader only.
+	AdoptInstanceVolumes(ctx context.Context, in *ReportInstanceVolumesRequest, opts ...grpc.CallOption) (*ReportInstanceVolumesResponse, error)
 	// JoinSwarm answers an agent's authorized FindPeers; leader only.
 	JoinSwarm(ctx context.Context, in *FindPeersRequest, opts ...grpc.CallOption) (*FindPeersResponse, error)
 	// RecordBlobs records an agent's AnnounceBlobs; leader only.
@@ -158,6 +164,26 @@ func (c *internalServiceClient) RemoveVolumeWriter(ctx context.Context, in *Open
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CloseVolumeResponse)
 	err := c.cc.Invoke(ctx, InternalService_RemoveVolumeWriter_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) AssignInstanceVolume(ctx context.Context, in *OpenInstanceVolumeRequest, opts ...grpc.CallOption) (*OpenInstanceVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OpenInstanceVolumeResponse)
+	err := c.cc.Invoke(ctx, InternalService_AssignInstanceVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) AdoptInstanceVolumes(ctx context.Context, in *ReportInstanceVolumesRequest, opts ...grpc.CallOption) (*ReportInstanceVolumesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportInstanceVolumesResponse)
+	err := c.cc.Invoke(ctx, InternalService_AdoptInstanceVolumes_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -268,6 +294,10 @@ type InternalServiceServer interface {
 	AddVolumeWriter(context.Context, *OpenVolumeRequest) (*VolumeAccess, error)
 	// RemoveVolumeWriter commits an agent's CloseVolume; leader only.
 	RemoveVolumeWriter(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error)
+	// AssignInstanceVolume commits an agent's OpenInstanceVolume; leader only.
+	AssignInstanceVolume(context.Context, *OpenInstanceVolumeRequest) (*OpenInstanceVolumeResponse, error)
+	// AdoptInstanceVolumes commits an agent's ReportInstanceVolumes; leader only.
+	AdoptInstanceVolumes(context.Context, *ReportInstanceVolumesRequest) (*ReportInstanceVolumesResponse, error)
 	// JoinSwarm answers an agent's authorized FindPeers; leader only.
 	JoinSwarm(context.Context, *FindPeersRequest) (*FindPeersResponse, error)
 	// RecordBlobs records an agent's AnnounceBlobs; leader only.
@@ -315,6 +345,12 @@ func (UnimplementedInternalServiceServer) AddVolumeWriter(context.Context, *Open
 }
 func (UnimplementedInternalServiceServer) RemoveVolumeWriter(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveVolumeWriter not implemented")
+}
+func (UnimplementedInternalServiceServer) AssignInstanceVolume(context.Context, *OpenInstanceVolumeRequest) (*OpenInstanceVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AssignInstanceVolume not implemented")
+}
+func (UnimplementedInternalServiceServer) AdoptInstanceVolumes(context.Context, *ReportInstanceVolumesRequest) (*ReportInstanceVolumesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AdoptInstanceVolumes not implemented")
 }
 func (UnimplementedInternalServiceServer) JoinSwarm(context.Context, *FindPeersRequest) (*FindPeersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method JoinSwarm not implemented")
@@ -502,6 +538,42 @@ func _InternalService_RemoveVolumeWriter_Handler(srv interface{}, ctx context.Co
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InternalService_AssignInstanceVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenInstanceVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).AssignInstanceVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_AssignInstanceVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).AssignInstanceVolume(ctx, req.(*OpenInstanceVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _InternalService_AdoptInstanceVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportInstanceVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).AdoptInstanceVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_AdoptInstanceVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).AdoptInstanceVolumes(ctx, req.(*ReportInstanceVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _InternalService_JoinSwarm_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(FindPeersRequest)
 	if err := dec(in); err != nil {
@@ -648,6 +720,14 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveVolumeWriter",
 			Handler:    _InternalService_RemoveVolumeWriter_Handler,
+		},
+		{
+			MethodName: "AssignInstanceVolume",
+			Handler:    _InternalService_AssignInstanceVolume_Handler,
+		},
+		{
+			MethodName: "AdoptInstanceVolumes",
+			Handler:    _InternalService_AdoptInstanceVolumes_Handler,
 		},
 		{
 			MethodName: "JoinSwarm",

@@ -1532,8 +1532,8 @@ type Stateful struct {
 	// "ordered" starts instances from index 0, each after the previous one is healthy, and stops and
 	// updates them in reverse order. "parallel" imposes no order.
 	Order string `protobuf:"bytes,1,opt,name=order,proto3" json:"order,omitempty"`
-	// Pass the shared directory alloc/data to the instance's next allocation. It is copied between
-	// nodes if the previous node is reachable.
+	// Keep the shared directory alloc/data in a volume of the instance. The volume follows the instance
+	// to another node, if its own node is reachable.
 	StickyDisk bool `protobuf:"varint,2,opt,name=sticky_disk,json=stickyDisk,proto3" json:"sticky_disk,omitempty"`
 	// How long disks are retained after the job is stopped or purged, or the instance is scaled
 	// down. berth recycle restores them. By default, a stopped job keeps its disks until it is
@@ -1777,7 +1777,7 @@ type Group struct {
 	GangPreset string `protobuf:"bytes,71,opt,name=gang_preset,json=gangPreset,proto3" json:"gang_preset,omitempty"`
 	// Signal and grace period before preemption, a drain deadline or max_run_time.
 	Checkpoint *Checkpoint `protobuf:"bytes,72,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	// Backups of the group's VMs with their disks. An empty block opts out. Default: in a service, the namespace's policy.
+	// Backups of the group's VMs with their disks, and of its sticky disks. An empty block opts out. Default: in a service, the namespace's policy.
 	Backup *BackupPolicy `protobuf:"bytes,90,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Number of standby instances that the autoscaler has chosen. Absent: scaling.standby.
 	StandbyCount *uint32 `protobuf:"varint,91,opt,name=standby_count,json=standbyCount,proto3,oneof" json:"standby_count,omitempty"`

@@ -218,7 +218,7 @@ type Node struct {
 	Hold *NodeHold `protobuf:"bytes,110,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Host volumes, and the directories of earlier releases that have yet to join the pool "local".
 	Volumes []*Volume `protobuf:"bytes,40,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	// Persistent data on the node that no running allocation uses; at most 128 entries.
+	// The unused disks of instances, which only agents of feature level 4 report; at most 128 entries.
 	RetainedDisks []*RetainedDisk `protobuf:"bytes,35,rep,name=retained_disks,json=retainedDisks,proto3" json:"retained_disks,omitempty"`
 	// Highest feature level that the agent supports. Agents at level 1 report 0.
 	FeatureLevel   uint32 `protobuf:"varint,30,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`

@@ -27,7 +27,7 @@ const (
 // instance, or one VM disk that was replaced.
 type RetainedDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For all disks of an instance, usually the id of the allocation that last used them.
+	// ID of the volume that holds the data.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The instance that the data belongs to. Empty if the agent cannot tell.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -62,7 +62,9 @@ type RetainedDisk struct {
 	Vm      string   `protobuf:"bytes,140,opt,name=vm,proto3" json:"vm,omitempty"`
 	Volumes []string `protobuf:"bytes,141,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// When the volume or the VM was deleted.
-	DeleteTime    *timestamppb.Timestamp `protobuf:"bytes,142,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
+	DeleteTime *timestamppb.Timestamp `protobuf:"bytes,142,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
+	// For the disks of an instance: the allocation that last used them.
+	AllocId       string `protobuf:"bytes,143,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +244,13 @@ func (x *RetainedDisk) GetDeleteTime() *timestamppb.Timestamp {
 		return x.DeleteTime
 	}
 	return nil
+}
+
+func (x *RetainedDisk) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
 }
 
 type ListRetainedDisksRequest struct {
@@ -658,15 +667,14 @@ func (*StartEmptyResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_recycle_proto_rawDescGZIP(), []int{8}
 }
 
-// RecycleOrder relays a request about persistent disks to an agent. It has one of delete_ids,
-// restore and start_empty.
+// RecycleOrder relays StartEmpty to an agent. The answer NotFound means that the allocation has no volume there.
 type RecycleOrder struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	DeleteIds  []string               `protobuf:"bytes,1,rep,name=delete_ids,json=deleteIds,proto3" json:"delete_ids,omitempty"`
-	Restore    *RetainedDisk          `protobuf:"bytes,2,opt,name=restore,proto3" json:"restore,omitempty"`
-	StartEmpty bool                   `protobuf:"varint,3,opt,name=start_empty,json=startEmpty,proto3" json:"start_empty,omitempty"`
-	// Target of restore and start_empty.
-	AllocId       string `protobuf:"bytes,4,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Sent only by servers of feature level 4. Agents refuse both.
+	DeleteIds     []string      `protobuf:"bytes,1,rep,name=delete_ids,json=deleteIds,proto3" json:"delete_ids,omitempty"`
+	Restore       *RetainedDisk `protobuf:"bytes,2,opt,name=restore,proto3" json:"restore,omitempty"`
+	StartEmpty    bool          `protobuf:"varint,3,opt,name=start_empty,json=startEmpty,proto3" json:"start_empty,omitempty"`
+	AllocId       string        `protobuf:"bytes,4,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -733,7 +741,7 @@ var File_berth_v1_recycle_proto protoreflect.FileDescriptor
 
 const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\x04\n" +
+	"\x16berth/v1/recycle.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\x05\n" +
 	"\fRetainedDisk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -759,7 +767,8 @@ const file_berth_v1_recycle_proto_rawDesc = "" +
 	"\x02vm\x18\x8c\x01 \x01(\tR\x02vm\x12\x19\n" +
 	"\avolumes\x18\x8d\x01 \x03(\tR\avolumes\x12<\n" +
 	"\vdelete_time\x18\x8e\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"deleteTime\"Q\n" +
+	"deleteTime\x12\x1a\n" +
+	"\balloc_id\x18\x8f\x01 \x01(\tR\aallocId\"Q\n" +
 	"\x18ListRetainedDisksRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\"\xaf\x01\n" +

@@ -2880,7 +2880,7 @@ type StreamOrder_Restart struct {
 }
 
 type StreamOrder_SendDisk struct {
-	// Send the allocation's sticky disk, as a tar.
+	// Sent only by servers of feature level 4. Agents refuse it.
 	SendDisk *SendDiskOrder `protobuf:"bytes,9,opt,name=send_disk,json=sendDisk,proto3,oneof"`
 }
 
@@ -4152,7 +4152,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x13berth/v1/ceph.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x13berth/v1/ceph.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x14berth/v1/image.proto\x1a\x19berth/v1/image_peer.proto\x1a\x1eberth/v1/instance_volume.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/mesh.proto\x1a\x1aberth/v1/network_api.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x16berth/v1/peering.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x18berth/v1/telemetry.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1bberth/v1/volume_order.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9d\x01\n" +
 	"\x11DrainAllocRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12:\n" +
@@ -4439,7 +4439,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12+\n" +
-	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xdd\a\n" +
+	"\x05order\x18\x02 \x01(\v2\x15.berth.v1.StreamOrderR\x05order2\xa8\t\n" +
 	"\fAgentService\x12>\n" +
 	"\aSession\x12\x16.berth.v1.AgentMessage\x1a\x17.berth.v1.ServerMessage(\x010\x01\x12:\n" +
 	"\x06Stream\x12\x15.berth.v1.StreamFrame\x1a\x15.berth.v1.StreamFrame(\x010\x01\x12>\n" +
@@ -4455,7 +4455,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bOpenPool\x12\x19.berth.v1.OpenPoolRequest\x1a\x14.berth.v1.PoolAccess\x12A\n" +
 	"\n" +
 	"OpenVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x16.berth.v1.VolumeAccess\x12I\n" +
-	"\vCloseVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12I\n" +
+	"\vCloseVolume\x12\x1b.berth.v1.OpenVolumeRequest\x1a\x1d.berth.v1.CloseVolumeResponse\x12_\n" +
+	"\x12OpenInstanceVolume\x12#.berth.v1.OpenInstanceVolumeRequest\x1a$.berth.v1.OpenInstanceVolumeResponse\x12h\n" +
+	"\x15ReportInstanceVolumes\x12&.berth.v1.ReportInstanceVolumesRequest\x1a'.berth.v1.ReportInstanceVolumesResponse\x12I\n" +
 	"\n" +
 	"DrainAlloc\x12\x1b.berth.v1.DrainAllocRequest\x1a\x1c.berth.v1.DrainAllocResponse0\x01B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
@@ -4473,140 +4475,144 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_berth_v1_session_proto_goTypes = []any{
-	(*DrainAllocRequest)(nil),           // 0: berth.v1.DrainAllocRequest
-	(*DrainAllocResponse)(nil),          // 1: berth.v1.DrainAllocResponse
-	(*AnnounceRestartRequest)(nil),      // 2: berth.v1.AnnounceRestartRequest
-	(*AnnounceRestartResponse)(nil),     // 3: berth.v1.AnnounceRestartResponse
-	(*SignChassisRequest)(nil),          // 4: berth.v1.SignChassisRequest
-	(*SignChassisResponse)(nil),         // 5: berth.v1.SignChassisResponse
-	(*AgentMessage)(nil),                // 6: berth.v1.AgentMessage
-	(*Hello)(nil),                       // 7: berth.v1.Hello
-	(*Heartbeat)(nil),                   // 8: berth.v1.Heartbeat
-	(*StatusReport)(nil),                // 9: berth.v1.StatusReport
-	(*Watch)(nil),                       // 10: berth.v1.Watch
-	(*Topic)(nil),                       // 11: berth.v1.Topic
-	(*IdentityName)(nil),                // 12: berth.v1.IdentityName
-	(*ServiceName)(nil),                 // 13: berth.v1.ServiceName
-	(*InstanceName)(nil),                // 14: berth.v1.InstanceName
-	(*VariableName)(nil),                // 15: berth.v1.VariableName
-	(*Known)(nil),                       // 16: berth.v1.Known
-	(*PublishedPorts)(nil),              // 17: berth.v1.PublishedPorts
-	(*HttpEndpoints)(nil),               // 18: berth.v1.HttpEndpoints
-	(*GangRoster)(nil),                  // 19: berth.v1.GangRoster
-	(*GangMember)(nil),                  // 20: berth.v1.GangMember
-	(*ServerMessage)(nil),               // 21: berth.v1.ServerMessage
-	(*RoutedServices)(nil),              // 22: berth.v1.RoutedServices
-	(*ResourceUpdate)(nil),              // 23: berth.v1.ResourceUpdate
-	(*Welcome)(nil),                     // 24: berth.v1.Welcome
-	(*HeartbeatAck)(nil),                // 25: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                   // 26: berth.v1.ReportAck
-	(*Redirect)(nil),                    // 27: berth.v1.Redirect
-	(*Assignments)(nil),                 // 28: berth.v1.Assignments
-	(*StreamOrder)(nil),                 // 29: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),               // 30: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),            // 31: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),             // 32: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),               // 33: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                   // 34: berth.v1.MoveFrame
-	(*HandedOver)(nil),                  // 35: berth.v1.HandedOver
-	(*StreamFrame)(nil),                 // 36: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                  // 37: berth.v1.RelayOrder
-	(*HttpEndpoints_Server)(nil),        // 38: berth.v1.HttpEndpoints.Server
-	nil,                                 // 39: berth.v1.StreamOrder.VolumeSnapshotsEntry
-	(*durationpb.Duration)(nil),         // 40: google.protobuf.Duration
-	(*Node)(nil),                        // 41: berth.v1.Node
-	(*UsageReport)(nil),                 // 42: berth.v1.UsageReport
-	(*AllocStatusUpdate)(nil),           // 43: berth.v1.AllocStatusUpdate
-	(*SVIDName)(nil),                    // 44: berth.v1.SVIDName
-	(*ServiceInstance)(nil),             // 45: berth.v1.ServiceInstance
-	(*Variable)(nil),                    // 46: berth.v1.Variable
-	(*GatewayRoutes)(nil),               // 47: berth.v1.GatewayRoutes
-	(*SVID)(nil),                        // 48: berth.v1.SVID
-	(*ServicePolicy)(nil),               // 49: berth.v1.ServicePolicy
-	(*ServiceRoute)(nil),                // 50: berth.v1.ServiceRoute
-	(*Resource)(nil),                    // 51: berth.v1.Resource
-	(*ResourceRef)(nil),                 // 52: berth.v1.ResourceRef
-	(*timestamppb.Timestamp)(nil),       // 53: google.protobuf.Timestamp
-	(*Problem)(nil),                     // 54: berth.v1.Problem
-	(*Job)(nil),                         // 55: berth.v1.Job
-	(*Alloc)(nil),                       // 56: berth.v1.Alloc
-	(*BackupAccess)(nil),                // 57: berth.v1.BackupAccess
-	(*VMBackupScope)(nil),               // 58: berth.v1.VMBackupScope
-	(*LogsRequest)(nil),                 // 59: berth.v1.LogsRequest
-	(*ExecStart)(nil),                   // 60: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),            // 61: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 62: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 63: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),          // 64: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),         // 65: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                 // 66: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 67: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 68: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 69: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 70: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 71: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 72: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),          // 73: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),                // 74: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                 // 75: berth.v1.BackupOrder
-	(*BackupRef)(nil),                   // 76: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),         // 77: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),         // 78: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),         // 79: berth.v1.DeleteVolumeRequest
-	(*RenameVolumeRequest)(nil),         // 80: berth.v1.RenameVolumeRequest
-	(*RecycleOrder)(nil),                // 81: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),         // 82: berth.v1.GetDiskUsageRequest
-	(*GetAllocStatsRequest)(nil),        // 83: berth.v1.GetAllocStatsRequest
-	(*GetDeviceStatsRequest)(nil),       // 84: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),      // 85: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),              // 86: berth.v1.MachineCommand
-	(*HostAction)(nil),                  // 87: berth.v1.HostAction
-	(*GetDiagnosticsRequest)(nil),       // 88: berth.v1.GetDiagnosticsRequest
-	(*PrefetchOrder)(nil),               // 89: berth.v1.PrefetchOrder
-	(*CapturePacketsRequest)(nil),       // 90: berth.v1.CapturePacketsRequest
-	(*VolumeOrder)(nil),                 // 91: berth.v1.VolumeOrder
-	(*TunnelStart)(nil),                 // 92: berth.v1.TunnelStart
-	(*SetGuestLoginRequest)(nil),        // 93: berth.v1.SetGuestLoginRequest
-	(*ClearNodeConditionsRequest)(nil),  // 94: berth.v1.ClearNodeConditionsRequest
-	(*CephOrder)(nil),                   // 95: berth.v1.CephOrder
-	(*Migration)(nil),                   // 96: berth.v1.Migration
-	(*LogFrame)(nil),                    // 97: berth.v1.LogFrame
-	(*ExecFrame)(nil),                   // 98: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),           // 99: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 100: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 101: berth.v1.FileChunk
-	(*AttachFrame)(nil),                 // 102: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),     // 103: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 104: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 105: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                   // 106: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),         // 107: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                   // 108: berth.v1.DiskUsage
-	(*AllocStats)(nil),                  // 109: berth.v1.AllocStats
-	(*GetDeviceStatsResponse)(nil),      // 110: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),     // 111: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),        // 112: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),   // 113: berth.v1.GetMachineSensorsResponse
-	(*BmcReport)(nil),                   // 114: berth.v1.BmcReport
-	(*PrefetchProgress)(nil),            // 115: berth.v1.PrefetchProgress
-	(*VolumeResult)(nil),                // 116: berth.v1.VolumeResult
-	(*TunnelFrame)(nil),                 // 117: berth.v1.TunnelFrame
-	(*Diagnostics)(nil),                 // 118: berth.v1.Diagnostics
-	(*ClearNodeConditionsResponse)(nil), // 119: berth.v1.ClearNodeConditionsResponse
-	(*CephResult)(nil),                  // 120: berth.v1.CephResult
-	(*ResolveImageRequest)(nil),         // 121: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),           // 122: berth.v1.FetchImageRequest
-	(*FindPeersRequest)(nil),            // 123: berth.v1.FindPeersRequest
-	(*AnnounceBlobsRequest)(nil),        // 124: berth.v1.AnnounceBlobsRequest
-	(*OpenPoolRequest)(nil),             // 125: berth.v1.OpenPoolRequest
-	(*OpenVolumeRequest)(nil),           // 126: berth.v1.OpenVolumeRequest
-	(*Image)(nil),                       // 127: berth.v1.Image
-	(*ImageChunk)(nil),                  // 128: berth.v1.ImageChunk
-	(*FindPeersResponse)(nil),           // 129: berth.v1.FindPeersResponse
-	(*AnnounceBlobsResponse)(nil),       // 130: berth.v1.AnnounceBlobsResponse
-	(*PoolAccess)(nil),                  // 131: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),                // 132: berth.v1.VolumeAccess
-	(*CloseVolumeResponse)(nil),         // 133: berth.v1.CloseVolumeResponse
+	(*DrainAllocRequest)(nil),             // 0: berth.v1.DrainAllocRequest
+	(*DrainAllocResponse)(nil),            // 1: berth.v1.DrainAllocResponse
+	(*AnnounceRestartRequest)(nil),        // 2: berth.v1.AnnounceRestartRequest
+	(*AnnounceRestartResponse)(nil),       // 3: berth.v1.AnnounceRestartResponse
+	(*SignChassisRequest)(nil),            // 4: berth.v1.SignChassisRequest
+	(*SignChassisResponse)(nil),           // 5: berth.v1.SignChassisResponse
+	(*AgentMessage)(nil),                  // 6: berth.v1.AgentMessage
+	(*Hello)(nil),                         // 7: berth.v1.Hello
+	(*Heartbeat)(nil),                     // 8: berth.v1.Heartbeat
+	(*StatusReport)(nil),                  // 9: berth.v1.StatusReport
+	(*Watch)(nil),                         // 10: berth.v1.Watch
+	(*Topic)(nil),                         // 11: berth.v1.Topic
+	(*IdentityName)(nil),                  // 12: berth.v1.IdentityName
+	(*ServiceName)(nil),                   // 13: berth.v1.ServiceName
+	(*InstanceName)(nil),                  // 14: berth.v1.InstanceName
+	(*VariableName)(nil),                  // 15: berth.v1.VariableName
+	(*Known)(nil),                         // 16: berth.v1.Known
+	(*PublishedPorts)(nil),                // 17: berth.v1.PublishedPorts
+	(*HttpEndpoints)(nil),                 // 18: berth.v1.HttpEndpoints
+	(*GangRoster)(nil),                    // 19: berth.v1.GangRoster
+	(*GangMember)(nil),                    // 20: berth.v1.GangMember
+	(*ServerMessage)(nil),                 // 21: berth.v1.ServerMessage
+	(*RoutedServices)(nil),                // 22: berth.v1.RoutedServices
+	(*ResourceUpdate)(nil),                // 23: berth.v1.ResourceUpdate
+	(*Welcome)(nil),                       // 24: berth.v1.Welcome
+	(*HeartbeatAck)(nil),                  // 25: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                     // 26: berth.v1.ReportAck
+	(*Redirect)(nil),                      // 27: berth.v1.Redirect
+	(*Assignments)(nil),                   // 28: berth.v1.Assignments
+	(*StreamOrder)(nil),                   // 29: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),                 // 30: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),              // 31: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),               // 32: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),                 // 33: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                     // 34: berth.v1.MoveFrame
+	(*HandedOver)(nil),                    // 35: berth.v1.HandedOver
+	(*StreamFrame)(nil),                   // 36: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                    // 37: berth.v1.RelayOrder
+	(*HttpEndpoints_Server)(nil),          // 38: berth.v1.HttpEndpoints.Server
+	nil,                                   // 39: berth.v1.StreamOrder.VolumeSnapshotsEntry
+	(*durationpb.Duration)(nil),           // 40: google.protobuf.Duration
+	(*Node)(nil),                          // 41: berth.v1.Node
+	(*UsageReport)(nil),                   // 42: berth.v1.UsageReport
+	(*AllocStatusUpdate)(nil),             // 43: berth.v1.AllocStatusUpdate
+	(*SVIDName)(nil),                      // 44: berth.v1.SVIDName
+	(*ServiceInstance)(nil),               // 45: berth.v1.ServiceInstance
+	(*Variable)(nil),                      // 46: berth.v1.Variable
+	(*GatewayRoutes)(nil),                 // 47: berth.v1.GatewayRoutes
+	(*SVID)(nil),                          // 48: berth.v1.SVID
+	(*ServicePolicy)(nil),                 // 49: berth.v1.ServicePolicy
+	(*ServiceRoute)(nil),                  // 50: berth.v1.ServiceRoute
+	(*Resource)(nil),                      // 51: berth.v1.Resource
+	(*ResourceRef)(nil),                   // 52: berth.v1.ResourceRef
+	(*timestamppb.Timestamp)(nil),         // 53: google.protobuf.Timestamp
+	(*Problem)(nil),                       // 54: berth.v1.Problem
+	(*Job)(nil),                           // 55: berth.v1.Job
+	(*Alloc)(nil),                         // 56: berth.v1.Alloc
+	(*BackupAccess)(nil),                  // 57: berth.v1.BackupAccess
+	(*VMBackupScope)(nil),                 // 58: berth.v1.VMBackupScope
+	(*LogsRequest)(nil),                   // 59: berth.v1.LogsRequest
+	(*ExecStart)(nil),                     // 60: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),              // 61: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),               // 62: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),               // 63: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),            // 64: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),           // 65: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                   // 66: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),           // 67: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),        // 68: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),          // 69: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),     // 70: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),            // 71: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),    // 72: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),            // 73: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),                  // 74: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                   // 75: berth.v1.BackupOrder
+	(*BackupRef)(nil),                     // 76: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),           // 77: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),           // 78: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),           // 79: berth.v1.DeleteVolumeRequest
+	(*RenameVolumeRequest)(nil),           // 80: berth.v1.RenameVolumeRequest
+	(*RecycleOrder)(nil),                  // 81: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),           // 82: berth.v1.GetDiskUsageRequest
+	(*GetAllocStatsRequest)(nil),          // 83: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),         // 84: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),        // 85: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),                // 86: berth.v1.MachineCommand
+	(*HostAction)(nil),                    // 87: berth.v1.HostAction
+	(*GetDiagnosticsRequest)(nil),         // 88: berth.v1.GetDiagnosticsRequest
+	(*PrefetchOrder)(nil),                 // 89: berth.v1.PrefetchOrder
+	(*CapturePacketsRequest)(nil),         // 90: berth.v1.CapturePacketsRequest
+	(*VolumeOrder)(nil),                   // 91: berth.v1.VolumeOrder
+	(*TunnelStart)(nil),                   // 92: berth.v1.TunnelStart
+	(*SetGuestLoginRequest)(nil),          // 93: berth.v1.SetGuestLoginRequest
+	(*ClearNodeConditionsRequest)(nil),    // 94: berth.v1.ClearNodeConditionsRequest
+	(*CephOrder)(nil),                     // 95: berth.v1.CephOrder
+	(*Migration)(nil),                     // 96: berth.v1.Migration
+	(*LogFrame)(nil),                      // 97: berth.v1.LogFrame
+	(*ExecFrame)(nil),                     // 98: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),             // 99: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                      // 100: berth.v1.FileInfo
+	(*FileChunk)(nil),                     // 101: berth.v1.FileChunk
+	(*AttachFrame)(nil),                   // 102: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),       // 103: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                 // 104: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),    // 105: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                     // 106: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),           // 107: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                     // 108: berth.v1.DiskUsage
+	(*AllocStats)(nil),                    // 109: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),        // 110: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),       // 111: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),          // 112: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),     // 113: berth.v1.GetMachineSensorsResponse
+	(*BmcReport)(nil),                     // 114: berth.v1.BmcReport
+	(*PrefetchProgress)(nil),              // 115: berth.v1.PrefetchProgress
+	(*VolumeResult)(nil),                  // 116: berth.v1.VolumeResult
+	(*TunnelFrame)(nil),                   // 117: berth.v1.TunnelFrame
+	(*Diagnostics)(nil),                   // 118: berth.v1.Diagnostics
+	(*ClearNodeConditionsResponse)(nil),   // 119: berth.v1.ClearNodeConditionsResponse
+	(*CephResult)(nil),                    // 120: berth.v1.CephResult
+	(*ResolveImageRequest)(nil),           // 121: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),             // 122: berth.v1.FetchImageRequest
+	(*FindPeersRequest)(nil),              // 123: berth.v1.FindPeersRequest
+	(*AnnounceBlobsRequest)(nil),          // 124: berth.v1.AnnounceBlobsRequest
+	(*OpenPoolRequest)(nil),               // 125: berth.v1.OpenPoolRequest
+	(*OpenVolumeRequest)(nil),             // 126: berth.v1.OpenVolumeRequest
+	(*OpenInstanceVolumeRequest)(nil),     // 127: berth.v1.OpenInstanceVolumeRequest
+	(*ReportInstanceVolumesRequest)(nil),  // 128: berth.v1.ReportInstanceVolumesRequest
+	(*Image)(nil),                         // 129: berth.v1.Image
+	(*ImageChunk)(nil),                    // 130: berth.v1.ImageChunk
+	(*FindPeersResponse)(nil),             // 131: berth.v1.FindPeersResponse
+	(*AnnounceBlobsResponse)(nil),         // 132: berth.v1.AnnounceBlobsResponse
+	(*PoolAccess)(nil),                    // 133: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),                  // 134: berth.v1.VolumeAccess
+	(*CloseVolumeResponse)(nil),           // 135: berth.v1.CloseVolumeResponse
+	(*OpenInstanceVolumeResponse)(nil),    // 136: berth.v1.OpenInstanceVolumeResponse
+	(*ReportInstanceVolumesResponse)(nil), // 137: berth.v1.ReportInstanceVolumesResponse
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	40,  // 0: berth.v1.DrainAllocRequest.min_timeout:type_name -> google.protobuf.Duration
@@ -4749,23 +4755,27 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	125, // 137: berth.v1.AgentService.OpenPool:input_type -> berth.v1.OpenPoolRequest
 	126, // 138: berth.v1.AgentService.OpenVolume:input_type -> berth.v1.OpenVolumeRequest
 	126, // 139: berth.v1.AgentService.CloseVolume:input_type -> berth.v1.OpenVolumeRequest
-	0,   // 140: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
-	21,  // 141: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	36,  // 142: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	101, // 143: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	36,  // 144: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	127, // 145: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	128, // 146: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	3,   // 147: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
-	129, // 148: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
-	130, // 149: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
-	5,   // 150: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
-	131, // 151: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
-	132, // 152: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
-	133, // 153: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
-	1,   // 154: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
-	141, // [141:155] is the sub-list for method output_type
-	127, // [127:141] is the sub-list for method input_type
+	127, // 140: berth.v1.AgentService.OpenInstanceVolume:input_type -> berth.v1.OpenInstanceVolumeRequest
+	128, // 141: berth.v1.AgentService.ReportInstanceVolumes:input_type -> berth.v1.ReportInstanceVolumesRequest
+	0,   // 142: berth.v1.AgentService.DrainAlloc:input_type -> berth.v1.DrainAllocRequest
+	21,  // 143: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	36,  // 144: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	101, // 145: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	36,  // 146: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	129, // 147: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	130, // 148: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	3,   // 149: berth.v1.AgentService.AnnounceRestart:output_type -> berth.v1.AnnounceRestartResponse
+	131, // 150: berth.v1.AgentService.FindPeers:output_type -> berth.v1.FindPeersResponse
+	132, // 151: berth.v1.AgentService.AnnounceBlobs:output_type -> berth.v1.AnnounceBlobsResponse
+	5,   // 152: berth.v1.AgentService.SignChassis:output_type -> berth.v1.SignChassisResponse
+	133, // 153: berth.v1.AgentService.OpenPool:output_type -> berth.v1.PoolAccess
+	134, // 154: berth.v1.AgentService.OpenVolume:output_type -> berth.v1.VolumeAccess
+	135, // 155: berth.v1.AgentService.CloseVolume:output_type -> berth.v1.CloseVolumeResponse
+	136, // 156: berth.v1.AgentService.OpenInstanceVolume:output_type -> berth.v1.OpenInstanceVolumeResponse
+	137, // 157: berth.v1.AgentService.ReportInstanceVolumes:output_type -> berth.v1.ReportInstanceVolumesResponse
+	1,   // 158: berth.v1.AgentService.DrainAlloc:output_type -> berth.v1.DrainAllocResponse
+	143, // [143:159] is the sub-list for method output_type
+	127, // [127:143] is the sub-list for method input_type
 	127, // [127:127] is the sub-list for extension type_name
 	127, // [127:127] is the sub-list for extension extendee
 	0,   // [0:127] is the sub-list for field type_name
@@ -4786,6 +4796,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_diagnostics_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_image_peer_proto_init()
+	file_berth_v1_instance_volume_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_machine_api_proto_init()
 	file_berth_v1_mesh_proto_init()

@@ -21,20 +21,22 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AgentService_Session_FullMethodName         = "/berth.v1.AgentService/Session"
-	AgentService_Stream_FullMethodName          = "/berth.v1.AgentService/Stream"
-	AgentService_FetchDisk_FullMethodName       = "/berth.v1.AgentService/FetchDisk"
-	AgentService_TakeOver_FullMethodName        = "/berth.v1.AgentService/TakeOver"
-	AgentService_ResolveImage_FullMethodName    = "/berth.v1.AgentService/ResolveImage"
-	AgentService_FetchImage_FullMethodName      = "/berth.v1.AgentService/FetchImage"
-	AgentService_AnnounceRestart_FullMethodName = "/berth.v1.AgentService/AnnounceRestart"
-	AgentService_FindPeers_FullMethodName       = "/berth.v1.AgentService/FindPeers"
-	AgentService_AnnounceBlobs_FullMethodName   = "/berth.v1.AgentService/AnnounceBlobs"
-	AgentService_SignChassis_FullMethodName     = "/berth.v1.AgentService/SignChassis"
-	AgentService_OpenPool_FullMethodName        = "/berth.v1.AgentService/OpenPool"
-	AgentService_OpenVolume_FullMethodName      = "/berth.v1.AgentService/OpenVolume"
-	AgentService_CloseVolume_FullMethodName     = "/berth.v1.AgentService/CloseVolume"
-	AgentService_DrainAlloc_FullMethodName      = "/berth.v1.AgentService/DrainAlloc"
+	AgentService_Session_FullMethodName               = "/berth.v1.AgentService/Session"
+	AgentService_Stream_FullMethodName                = "/berth.v1.AgentService/Stream"
+	AgentService_FetchDisk_FullMethodName             = "/berth.v1.AgentService/FetchDisk"
+	AgentService_TakeOver_FullMethodName              = "/berth.v1.AgentService/TakeOver"
+	AgentService_ResolveImage_FullMethodName          = "/berth.v1.AgentService/ResolveImage"
+	AgentService_FetchImage_FullMethodName            = "/berth.v1.AgentService/FetchImage"
+	AgentService_AnnounceRestart_FullMethodName       = "/berth.v1.AgentService/AnnounceRestart"
+	AgentService_FindPeers_FullMethodName             = "/berth.v1.AgentService/FindPeers"
+	AgentService_AnnounceBlobs_FullMethodName         = "/berth.v1.AgentService/AnnounceBlobs"
+	AgentService_SignChassis_FullMethodName           = "/berth.v1.AgentService/SignChassis"
+	AgentService_OpenPool_FullMethodName              = "/berth.v1.AgentService/OpenPool"
+	AgentService_OpenVolume_FullMethodName            = "/berth.v1.AgentService/OpenVolume"
+	AgentService_CloseVolume_FullMethodName           = "/berth.v1.AgentService/CloseVolume"
+	AgentService_OpenInstanceVolume_FullMethodName    = "/berth.v1.AgentService/OpenInstanceVolume"
+	AgentService_ReportInstanceVolumes_FullMethodName = "/berth.v1.AgentService/ReportInstanceVolumes"
+	AgentService_DrainAlloc_FullMethodName            = "/berth.v1.AgentService/DrainAlloc"
 )
 
 // AgentServiceClient is the client API for AgentService service.
@@ -49,8 +51,8 @@ type AgentServiceClient interface {
 	// Stream is opened by the agent in response to a StreamOrder, which the first frame names.
 	// Frames then flow in both directions until done or problem.
 	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamFrame, StreamFrame], error)
-	// FetchDisk streams, as a tar archive, the sticky disk of the predecessor of an allocation on
-	// the calling node.
+	// FetchDisk is called by agents of feature level 4 for the disks of an allocation's predecessor. It
+	// always fails, so the allocation waits until its agent is upgraded.
 	FetchDisk(ctx context.Context, in *FetchDiskRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error)
 	// TakeOver is opened by the destination of a live migration. The first frame names the
 	// allocation, and the servers then relay frames between the two agents.
@@ -75,6 +77,11 @@ type AgentServiceClient interface {
 	OpenVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*VolumeAccess, error)
 	// CloseVolume reports that the node can no longer write to a volume for an allocation.
 	CloseVolume(ctx context.Context, in *OpenVolumeRequest, opts ...grpc.CallOption) (*CloseVolumeResponse, error)
+	// OpenInstanceVolume gives an allocation the volume of its instance, and creates or moves that if necessary.
+	// It fails until the volume is on the calling node.
+	OpenInstanceVolume(ctx context.Context, in *OpenInstanceVolumeRequest, opts ...grpc.CallOption) (*OpenInstanceVolumeResponse, error)
+	// ReportInstanceVolumes has the leader record the instances' volumes on the calling node that it does not know.
+	ReportInstanceVolumes(ctx context.Context, in *ReportInstanceVolumesRequest, opts ...grpc.CallOption) (*ReportInstanceVolumesResponse, error)
 	// DrainAlloc takes an allocation of the calling node out of the load balancers and virtual IPs that
 	// lead to it. The server sends one message before it waits, and one with the result. It sends none
 	// if nothing leads to the allocation. The agent must report the allocation's services as not ready.
@@ -246,6 +253,26 @@ func (c *agentServiceClient) CloseVolume(ctx context.Context, in *OpenVolumeRequ
 	return out, nil
 }
 
+func (c *agentServiceClient) OpenInstanceVolume(ctx context.Context, in *OpenInstanceVolumeRequest, opts ...grpc.CallOption) (*OpenInstanceVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OpenInstanceVolumeResponse)
+	err := c.cc.Invoke(ctx, AgentService_OpenInstanceVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *agentServiceClient) ReportInstanceVolumes(ctx context.Context, in *ReportInstanceVolumesRequest, opts ...grpc.CallOption) (*ReportInstanceVolumesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportInstanceVolumesResponse)
+	err := c.cc.Invoke(ctx, AgentService_ReportInstanceVolumes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *agentServiceClient) DrainAlloc(ctx context.Context, in *DrainAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DrainAllocResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &AgentService_ServiceDesc.Streams[5], AgentService_DrainAlloc_FullMethodName, cOpts...)
@@ -277,8 +304,8 @@ type AgentServiceServer interface {
 	// Stream is opened by the agent in response to a StreamOrder, which the first frame names.
 	// Frames then flow in both directions until done or problem.
 	Stream(grpc.BidiStreamingServer[StreamFrame, StreamFrame]) error
-	// FetchDisk streams, as a tar archive, the sticky disk of the predecessor of an allocation on
-	// the calling node.
+	// FetchDisk is called by agents of feature level 4 for the disks of an allocation's predecessor. It
+	// always fails, so the allocation waits until its agent is upgraded.
 	FetchDisk(*FetchDiskRequest, grpc.ServerStreamingServer[FileChunk]) error
 	// TakeOver is opened by the destination of a live migration. The first frame names the
 	// allocation, and the servers then relay frames between the two agents.
@@ -303,6 +330,11 @@ type AgentServiceServer interface {
 	OpenVolume(context.Context, *OpenVolumeRequest) (*VolumeAccess, error)
 	// CloseVolume reports that the node can no longer write to a volume for an allocation.
 	CloseVolume(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error)
+	// OpenInstanceVolume gives an allocation the volume of its instance, and creates or moves that if necessary.
+	// It fails until the volume is on the calling node.
+	OpenInstanceVolume(context.Context, *OpenInstanceVolumeRequest) (*OpenInstanceVolumeResponse, error)
+	// ReportInstanceVolumes has the leader record the instances' volumes on the calling node that it does not know.
+	ReportInstanceVolumes(context.Context, *ReportInstanceVolumesRequest) (*ReportInstanceVolumesResponse, error)
 	// DrainAlloc takes an allocation of the calling node out of the load balancers and virtual IPs that
 	// lead to it. The server sends one message before it waits, and one with the result. It sends none
 	// if nothing leads to the allocation. The agent must report the allocation's services as not ready.
@@ -355,6 +387,12 @@ func (UnimplementedAgentServiceServer) OpenVolume(context.Context, *OpenVolumeRe
 }
 func (UnimplementedAgentServiceServer) CloseVolume(context.Context, *OpenVolumeRequest) (*CloseVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CloseVolume not implemented")
+}
+func (UnimplementedAgentServiceServer) OpenInstanceVolume(context.Context, *OpenInstanceVolumeRequest) (*OpenInstanceVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OpenInstanceVolume not implemented")
+}
+func (UnimplementedAgentServiceServer) ReportInstanceVolumes(context.Context, *ReportInstanceVolumesRequest) (*ReportInstanceVolumesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportInstanceVolumes not implemented")
 }
 func (UnimplementedAgentServiceServer) DrainAlloc(*DrainAllocRequest, grpc.ServerStreamingServer[DrainAllocResponse]) error {
 	return status.Error(codes.Unimplemented, "method DrainAlloc not implemented")
@@ -567,6 +605,42 @@ func _AgentService_CloseVolume_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AgentService_OpenInstanceVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OpenInstanceVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).OpenInstanceVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_OpenInstanceVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).OpenInstanceVolume(ctx, req.(*OpenInstanceVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AgentService_ReportInstanceVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportInstanceVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AgentServiceServer).ReportInstanceVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AgentService_ReportInstanceVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AgentServiceServer).ReportInstanceVolumes(ctx, req.(*ReportInstanceVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AgentService_DrainAlloc_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(DrainAllocRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -616,6 +690,14 @@ var AgentService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CloseVolume",
 			Handler:    _AgentService_CloseVolume_Handler,
+		},
+		{
+			MethodName: "OpenInstanceVolume",
+			Handler:    _AgentService_OpenInstanceVolume_Handler,
+		},
+		{
+			MethodName: "ReportInstanceVolumes",
+			Handler:    _AgentService_ReportInstanceVolumes_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

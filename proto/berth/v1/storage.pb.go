@@ -1259,7 +1259,9 @@ type VolumeState struct {
 	// The volume is a directory in the pool "local", and has no size.
 	Directory bool `protobuf:"varint,250,opt,name=directory,proto3" json:"directory,omitempty"`
 	// The measured usage of a directory, rounded up. It counts against the quota.
-	ChargedMib    uint64 `protobuf:"varint,251,opt,name=charged_mib,json=chargedMib,proto3" json:"charged_mib,omitempty"`
+	ChargedMib uint64 `protobuf:"varint,251,opt,name=charged_mib,json=chargedMib,proto3" json:"charged_mib,omitempty"`
+	// Set if the directory holds the VM disks or the sticky disk of a job's instance.
+	Instance      *InstanceVolume `protobuf:"bytes,252,opt,name=instance,proto3" json:"instance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1607,6 +1609,13 @@ func (x *VolumeState) GetChargedMib() uint64 {
 		return x.ChargedMib
 	}
 	return 0
+}
+
+func (x *VolumeState) GetInstance() *InstanceVolume {
+	if x != nil {
+		return x.Instance
+	}
+	return nil
 }
 
 // VolumeOperation is an unfinished change of a volume's data.
@@ -2180,7 +2189,7 @@ var File_berth_v1_storage_proto protoreflect.FileDescriptor
 
 const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9c\x04\n" +
+	"\x16berth/v1/storage.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x1eberth/v1/instance_volume.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9c\x04\n" +
 	"\vStoragePool\x12)\n" +
 	"\x05local\x18\x01 \x01(\v2\x13.berth.v1.LocalPoolR\x05local\x12#\n" +
 	"\x03rbd\x18\x02 \x01(\v2\x11.berth.v1.RBDPoolR\x03rbd\x128\n" +
@@ -2282,7 +2291,7 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\x03 \x03(\tB\x10\xea\xe0\x18\f\xd2\x05\tnamespaceR\n" +
 	"namespaces\x12\x1c\n" +
-	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xac\x0f\n" +
+	"\x06verify\x18\x14 \x01(\tB\x04\xf0\xe0\x18\x04R\x06verify\"\xe9\x0f\n" +
 	"\vVolumeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x19\n" +
@@ -2338,7 +2347,8 @@ const file_berth_v1_storage_proto_rawDesc = "" +
 	"\rbackup_origin\x18\xe7\x01 \x01(\tR\fbackupOrigin\x12#\n" +
 	"\tdirectory\x18\xfa\x01 \x01(\bB\x04\xf0\xe0\x18\x05R\tdirectory\x12&\n" +
 	"\vcharged_mib\x18\xfb\x01 \x01(\x04B\x04\xf0\xe0\x18\x05R\n" +
-	"chargedMib\x1a9\n" +
+	"chargedMib\x12;\n" +
+	"\binstance\x18\xfc\x01 \x01(\v2\x18.berth.v1.InstanceVolumeB\x04\xf0\xe0\x18\x05R\binstance\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x02\n" +
@@ -2455,8 +2465,9 @@ var file_berth_v1_storage_proto_goTypes = []any{
 	(*Constraint)(nil),            // 25: berth.v1.Constraint
 	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
 	(*RestoreStatus)(nil),         // 27: berth.v1.RestoreStatus
-	(*VMOperation)(nil),           // 28: berth.v1.VMOperation
-	(*VMSnapshot)(nil),            // 29: berth.v1.VMSnapshot
+	(*InstanceVolume)(nil),        // 28: berth.v1.InstanceVolume
+	(*VMOperation)(nil),           // 29: berth.v1.VMOperation
+	(*VMSnapshot)(nil),            // 30: berth.v1.VMSnapshot
 }
 var file_berth_v1_storage_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.StoragePool.local:type_name -> berth.v1.LocalPool
@@ -2484,21 +2495,22 @@ var file_berth_v1_storage_proto_depIdxs = []int32{
 	26, // 22: berth.v1.VolumeState.snapshot_time:type_name -> google.protobuf.Timestamp
 	26, // 23: berth.v1.VolumeState.backup_due_time:type_name -> google.protobuf.Timestamp
 	13, // 24: berth.v1.VolumeState.backup_policy:type_name -> berth.v1.BackupPolicy
-	0,  // 25: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
-	28, // 26: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
-	1,  // 27: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
-	24, // 28: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
-	19, // 29: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
-	26, // 30: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
-	26, // 31: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
-	29, // 32: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
-	26, // 33: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
-	11, // 34: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	28, // 25: berth.v1.VolumeState.instance:type_name -> berth.v1.InstanceVolume
+	0,  // 26: berth.v1.VolumeOperation.action:type_name -> berth.v1.VolumeOperation.Action
+	29, // 27: berth.v1.VolumeOperation.vm:type_name -> berth.v1.VMOperation
+	1,  // 28: berth.v1.VolumeCopy.method:type_name -> berth.v1.VolumeCopy.Method
+	24, // 29: berth.v1.VolumeCopy.handle:type_name -> berth.v1.VolumeCopy.HandleEntry
+	19, // 30: berth.v1.VolumeCopy.snapshots:type_name -> berth.v1.VolumeSnapshot
+	26, // 31: berth.v1.VolumeWriter.fence_time:type_name -> google.protobuf.Timestamp
+	26, // 32: berth.v1.VolumeSnapshot.create_time:type_name -> google.protobuf.Timestamp
+	30, // 33: berth.v1.VolumeSnapshot.vm:type_name -> berth.v1.VMSnapshot
+	26, // 34: berth.v1.VolumeBackup.create_time:type_name -> google.protobuf.Timestamp
+	11, // 35: berth.v1.VolumeBackup.settings:type_name -> berth.v1.VolumeSpec
+	36, // [36:36] is the sub-list for method output_type
+	36, // [36:36] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_storage_proto_init() }
@@ -2507,6 +2519,7 @@ func file_berth_v1_storage_proto_init() {
 		return
 	}
 	file_berth_v1_constraint_proto_init()
+	file_berth_v1_instance_volume_proto_init()
 	file_berth_v1_restore_status_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_vm_snapshot_proto_init()

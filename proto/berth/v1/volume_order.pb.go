@@ -99,6 +99,8 @@ const (
 	VolumeOrder_adopt_directory VolumeOrder_Action = 250
 	// Stop reporting the volume's name. A directory that was not adopted is kept under the volume's ID.
 	VolumeOrder_release_directory VolumeOrder_Action = 251
+	// Destroy the directories in InstanceVolume.shared.
+	VolumeOrder_destroy_shared VolumeOrder_Action = 252
 )
 
 // Enum value maps for VolumeOrder_Action.
@@ -141,6 +143,7 @@ var (
 		212: "receive_memory",
 		250: "adopt_directory",
 		251: "release_directory",
+		252: "destroy_shared",
 	}
 	VolumeOrder_Action_value = map[string]int32{
 		"probe":             0,
@@ -180,6 +183,7 @@ var (
 		"receive_memory":    212,
 		"adopt_directory":   250,
 		"release_directory": 251,
+		"destroy_shared":    252,
 	}
 )
 
@@ -552,6 +556,8 @@ type VolumeResult struct {
 	// For revert_vm: why the order must be repeated.
 	Unfinished  string        `protobuf:"bytes,67,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
 	Replication *MirrorResult `protobuf:"bytes,168,opt,name=replication,proto3" json:"replication,omitempty"`
+	// For inspect of an instance's volume: the task and the name of each VM disk in it.
+	Disks []*InstanceDisk `protobuf:"bytes,252,rep,name=disks,proto3" json:"disks,omitempty"`
 	// For format: FormatPoolResponse.content.
 	Content       string `protobuf:"bytes,167,opt,name=content,proto3" json:"content,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -689,6 +695,13 @@ func (x *VolumeResult) GetUnfinished() string {
 func (x *VolumeResult) GetReplication() *MirrorResult {
 	if x != nil {
 		return x.Replication
+	}
+	return nil
+}
+
+func (x *VolumeResult) GetDisks() []*InstanceDisk {
+	if x != nil {
+		return x.Disks
 	}
 	return nil
 }
@@ -880,6 +893,131 @@ func (x *OpenVolumeRequest) GetClients() []string {
 	return nil
 }
 
+// OpenInstanceVolumeRequest asks for the volume of an allocation's instance.
+type OpenInstanceVolumeRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	NodeId  string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	AllocId string                 `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// IDs of the volumes in OpenInstanceVolumeResponse.disks whose disk is now in the instance's volume.
+	EmptiedIds    []string `protobuf:"bytes,3,rep,name=emptied_ids,json=emptiedIds,proto3" json:"emptied_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenInstanceVolumeRequest) Reset() {
+	*x = OpenInstanceVolumeRequest{}
+	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenInstanceVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenInstanceVolumeRequest) ProtoMessage() {}
+
+func (x *OpenInstanceVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenInstanceVolumeRequest.ProtoReflect.Descriptor instead.
+func (*OpenInstanceVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *OpenInstanceVolumeRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *OpenInstanceVolumeRequest) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
+}
+
+func (x *OpenInstanceVolumeRequest) GetEmptiedIds() []string {
+	if x != nil {
+		return x.EmptiedIds
+	}
+	return nil
+}
+
+// OpenInstanceVolumeResponse holds a volume that is on the calling node, or that a live migration is about to fill there.
+type OpenInstanceVolumeResponse struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume *Volume                `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The instance's single disks in the recycle bin that are on the node, newest first.
+	Disks []*Volume `protobuf:"bytes,2,rep,name=disks,proto3" json:"disks,omitempty"`
+	// The allocation creates the directory, and receives its content in a live migration.
+	Receives      bool `protobuf:"varint,3,opt,name=receives,proto3" json:"receives,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenInstanceVolumeResponse) Reset() {
+	*x = OpenInstanceVolumeResponse{}
+	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenInstanceVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenInstanceVolumeResponse) ProtoMessage() {}
+
+func (x *OpenInstanceVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenInstanceVolumeResponse.ProtoReflect.Descriptor instead.
+func (*OpenInstanceVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *OpenInstanceVolumeResponse) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *OpenInstanceVolumeResponse) GetDisks() []*Volume {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
+}
+
+func (x *OpenInstanceVolumeResponse) GetReceives() bool {
+	if x != nil {
+		return x.Receives
+	}
+	return false
+}
+
 // CloseVolumeResponse is empty.
 type CloseVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -889,7 +1027,7 @@ type CloseVolumeResponse struct {
 
 func (x *CloseVolumeResponse) Reset() {
 	*x = CloseVolumeResponse{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1039,7 @@ func (x *CloseVolumeResponse) String() string {
 func (*CloseVolumeResponse) ProtoMessage() {}
 
 func (x *CloseVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[6]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1052,7 @@ func (x *CloseVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CloseVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{8}
 }
 
 // OpenPoolRequest asks for access to a pool that the calling node uses.
@@ -928,7 +1066,7 @@ type OpenPoolRequest struct {
 
 func (x *OpenPoolRequest) Reset() {
 	*x = OpenPoolRequest{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1078,7 @@ func (x *OpenPoolRequest) String() string {
 func (*OpenPoolRequest) ProtoMessage() {}
 
 func (x *OpenPoolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[7]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1091,7 @@ func (x *OpenPoolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPoolRequest.ProtoReflect.Descriptor instead.
 func (*OpenPoolRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OpenPoolRequest) GetNodeId() string {
@@ -984,7 +1122,7 @@ type BackupAccess struct {
 
 func (x *BackupAccess) Reset() {
 	*x = BackupAccess{}
-	mi := &file_berth_v1_volume_order_proto_msgTypes[8]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -996,7 +1134,7 @@ func (x *BackupAccess) String() string {
 func (*BackupAccess) ProtoMessage() {}
 
 func (x *BackupAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_volume_order_proto_msgTypes[8]
+	mi := &file_berth_v1_volume_order_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1009,7 +1147,7 @@ func (x *BackupAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupAccess.ProtoReflect.Descriptor instead.
 func (*BackupAccess) Descriptor() ([]byte, []int) {
-	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_volume_order_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BackupAccess) GetTarget() *BackupTarget {
@@ -1037,7 +1175,7 @@ var File_berth_v1_volume_order_proto protoreflect.FileDescriptor
 
 const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\n" +
-	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x1aberth/v1/replication.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x15berth/v1/volume.proto\"\x85\x02\n" +
+	"\x1bberth/v1/volume_order.proto\x12\bberth.v1\x1a\x1cberth/v1/backup_target.proto\x1a\x1eberth/v1/instance_volume.proto\x1a\x1aberth/v1/replication.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_snapshot.proto\x1a\x15berth/v1/volume.proto\"\x85\x02\n" +
 	"\n" +
 	"PoolAccess\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
@@ -1053,7 +1191,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x04pool\x18\x02 \x01(\v2\x14.berth.v1.PoolAccessR\x04pool\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1f\n" +
 	"\vallow_qcow2\x18\x04 \x01(\bR\n" +
-	"allowQcow2\"\x96\v\n" +
+	"allowQcow2\"\xab\v\n" +
 	"\vVolumeOrder\x124\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1c.berth.v1.VolumeOrder.ActionR\x06action\x12.\n" +
 	"\x06access\x18\x02 \x01(\v2\x16.berth.v1.VolumeAccessR\x06access\x12\x12\n" +
@@ -1072,7 +1210,7 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x05paths\x18\x8c\x01 \x03(\tR\x05paths\x1aD\n" +
 	"\x16BackupCredentialsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x04\n" +
 	"\x06Action\x12\t\n" +
 	"\x05probe\x10\x00\x12\n" +
 	"\n" +
@@ -1116,7 +1254,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\vsend_memory\x10\xd3\x01\x12\x13\n" +
 	"\x0ereceive_memory\x10\xd4\x01\x12\x14\n" +
 	"\x0fadopt_directory\x10\xfa\x01\x12\x16\n" +
-	"\x11release_directory\x10\xfb\x01\"\xdd\x05\n" +
+	"\x11release_directory\x10\xfb\x01\x12\x13\n" +
+	"\x0edestroy_shared\x10\xfc\x01\"\x8c\x06\n" +
 	"\fVolumeResult\x12\x19\n" +
 	"\bsize_mib\x18\x01 \x01(\x04R\asizeMib\x12\x19\n" +
 	"\bused_mib\x18\x02 \x01(\x04R\ausedMib\x12:\n" +
@@ -1135,7 +1274,8 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\n" +
 	"unfinished\x18C \x01(\tR\n" +
 	"unfinished\x129\n" +
-	"\vreplication\x18\xa8\x01 \x01(\v2\x16.berth.v1.MirrorResultR\vreplication\x12\x19\n" +
+	"\vreplication\x18\xa8\x01 \x01(\v2\x16.berth.v1.MirrorResultR\vreplication\x12-\n" +
+	"\x05disks\x18\xfc\x01 \x03(\v2\x16.berth.v1.InstanceDiskR\x05disks\x12\x19\n" +
 	"\acontent\x18\xa7\x01 \x01(\tR\acontent\x1a9\n" +
 	"\vHandleEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -1153,7 +1293,16 @@ const file_berth_v1_volume_order_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
 	"\x04fill\x18\x1e \x01(\bR\x04fill\x12\x14\n" +
 	"\x05fault\x18< \x01(\tR\x05fault\x12\x18\n" +
-	"\aclients\x18\x04 \x03(\tR\aclients\"\x15\n" +
+	"\aclients\x18\x04 \x03(\tR\aclients\"p\n" +
+	"\x19OpenInstanceVolumeRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
+	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x1f\n" +
+	"\vemptied_ids\x18\x03 \x03(\tR\n" +
+	"emptiedIds\"\x8a\x01\n" +
+	"\x1aOpenInstanceVolumeResponse\x12(\n" +
+	"\x06volume\x18\x01 \x01(\v2\x10.berth.v1.VolumeR\x06volume\x12&\n" +
+	"\x05disks\x18\x02 \x03(\v2\x10.berth.v1.VolumeR\x05disks\x12\x1a\n" +
+	"\breceives\x18\x03 \x01(\bR\breceives\"\x15\n" +
 	"\x13CloseVolumeResponse\">\n" +
 	"\x0fOpenPoolRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
@@ -1179,70 +1328,76 @@ func file_berth_v1_volume_order_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_volume_order_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_volume_order_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_berth_v1_volume_order_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_berth_v1_volume_order_proto_goTypes = []any{
-	(VolumeOrder_Action)(0),     // 0: berth.v1.VolumeOrder.Action
-	(*PoolAccess)(nil),          // 1: berth.v1.PoolAccess
-	(*VolumeAccess)(nil),        // 2: berth.v1.VolumeAccess
-	(*VolumeOrder)(nil),         // 3: berth.v1.VolumeOrder
-	(*VolumeResult)(nil),        // 4: berth.v1.VolumeResult
-	(*VolumeSurvey)(nil),        // 5: berth.v1.VolumeSurvey
-	(*OpenVolumeRequest)(nil),   // 6: berth.v1.OpenVolumeRequest
-	(*CloseVolumeResponse)(nil), // 7: berth.v1.CloseVolumeResponse
-	(*OpenPoolRequest)(nil),     // 8: berth.v1.OpenPoolRequest
-	(*BackupAccess)(nil),        // 9: berth.v1.BackupAccess
-	nil,                         // 10: berth.v1.PoolAccess.CredentialsEntry
-	nil,                         // 11: berth.v1.VolumeOrder.BackupCredentialsEntry
-	nil,                         // 12: berth.v1.VolumeResult.HandleEntry
-	nil,                         // 13: berth.v1.BackupAccess.CredentialsEntry
-	(*StoragePool)(nil),         // 14: berth.v1.StoragePool
-	(*Volume)(nil),              // 15: berth.v1.Volume
-	(*VolumeWriter)(nil),        // 16: berth.v1.VolumeWriter
-	(*BackupTarget)(nil),        // 17: berth.v1.BackupTarget
-	(*BackupScope)(nil),         // 18: berth.v1.BackupScope
-	(*VMOperation)(nil),         // 19: berth.v1.VMOperation
-	(*MirrorOrder)(nil),         // 20: berth.v1.MirrorOrder
-	(*BackupPolicy)(nil),        // 21: berth.v1.BackupPolicy
-	(*StoredBackup)(nil),        // 22: berth.v1.StoredBackup
-	(*VolumeSnapshot)(nil),      // 23: berth.v1.VolumeSnapshot
-	(*VolumeBackup)(nil),        // 24: berth.v1.VolumeBackup
-	(*BackupRepository)(nil),    // 25: berth.v1.BackupRepository
-	(*MirrorResult)(nil),        // 26: berth.v1.MirrorResult
+	(VolumeOrder_Action)(0),            // 0: berth.v1.VolumeOrder.Action
+	(*PoolAccess)(nil),                 // 1: berth.v1.PoolAccess
+	(*VolumeAccess)(nil),               // 2: berth.v1.VolumeAccess
+	(*VolumeOrder)(nil),                // 3: berth.v1.VolumeOrder
+	(*VolumeResult)(nil),               // 4: berth.v1.VolumeResult
+	(*VolumeSurvey)(nil),               // 5: berth.v1.VolumeSurvey
+	(*OpenVolumeRequest)(nil),          // 6: berth.v1.OpenVolumeRequest
+	(*OpenInstanceVolumeRequest)(nil),  // 7: berth.v1.OpenInstanceVolumeRequest
+	(*OpenInstanceVolumeResponse)(nil), // 8: berth.v1.OpenInstanceVolumeResponse
+	(*CloseVolumeResponse)(nil),        // 9: berth.v1.CloseVolumeResponse
+	(*OpenPoolRequest)(nil),            // 10: berth.v1.OpenPoolRequest
+	(*BackupAccess)(nil),               // 11: berth.v1.BackupAccess
+	nil,                                // 12: berth.v1.PoolAccess.CredentialsEntry
+	nil,                                // 13: berth.v1.VolumeOrder.BackupCredentialsEntry
+	nil,                                // 14: berth.v1.VolumeResult.HandleEntry
+	nil,                                // 15: berth.v1.BackupAccess.CredentialsEntry
+	(*StoragePool)(nil),                // 16: berth.v1.StoragePool
+	(*Volume)(nil),                     // 17: berth.v1.Volume
+	(*VolumeWriter)(nil),               // 18: berth.v1.VolumeWriter
+	(*BackupTarget)(nil),               // 19: berth.v1.BackupTarget
+	(*BackupScope)(nil),                // 20: berth.v1.BackupScope
+	(*VMOperation)(nil),                // 21: berth.v1.VMOperation
+	(*MirrorOrder)(nil),                // 22: berth.v1.MirrorOrder
+	(*BackupPolicy)(nil),               // 23: berth.v1.BackupPolicy
+	(*StoredBackup)(nil),               // 24: berth.v1.StoredBackup
+	(*VolumeSnapshot)(nil),             // 25: berth.v1.VolumeSnapshot
+	(*VolumeBackup)(nil),               // 26: berth.v1.VolumeBackup
+	(*BackupRepository)(nil),           // 27: berth.v1.BackupRepository
+	(*MirrorResult)(nil),               // 28: berth.v1.MirrorResult
+	(*InstanceDisk)(nil),               // 29: berth.v1.InstanceDisk
 }
 var file_berth_v1_volume_order_proto_depIdxs = []int32{
-	14, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
-	10, // 1: berth.v1.PoolAccess.credentials:type_name -> berth.v1.PoolAccess.CredentialsEntry
-	15, // 2: berth.v1.VolumeAccess.volume:type_name -> berth.v1.Volume
+	16, // 0: berth.v1.PoolAccess.spec:type_name -> berth.v1.StoragePool
+	12, // 1: berth.v1.PoolAccess.credentials:type_name -> berth.v1.PoolAccess.CredentialsEntry
+	17, // 2: berth.v1.VolumeAccess.volume:type_name -> berth.v1.Volume
 	1,  // 3: berth.v1.VolumeAccess.pool:type_name -> berth.v1.PoolAccess
 	0,  // 4: berth.v1.VolumeOrder.action:type_name -> berth.v1.VolumeOrder.Action
 	2,  // 5: berth.v1.VolumeOrder.access:type_name -> berth.v1.VolumeAccess
 	2,  // 6: berth.v1.VolumeOrder.source:type_name -> berth.v1.VolumeAccess
-	16, // 7: berth.v1.VolumeOrder.writer:type_name -> berth.v1.VolumeWriter
-	17, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
-	11, // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
-	18, // 10: berth.v1.VolumeOrder.backup_scope:type_name -> berth.v1.BackupScope
-	19, // 11: berth.v1.VolumeOrder.vm:type_name -> berth.v1.VMOperation
+	18, // 7: berth.v1.VolumeOrder.writer:type_name -> berth.v1.VolumeWriter
+	19, // 8: berth.v1.VolumeOrder.backup_target:type_name -> berth.v1.BackupTarget
+	13, // 9: berth.v1.VolumeOrder.backup_credentials:type_name -> berth.v1.VolumeOrder.BackupCredentialsEntry
+	20, // 10: berth.v1.VolumeOrder.backup_scope:type_name -> berth.v1.BackupScope
+	21, // 11: berth.v1.VolumeOrder.vm:type_name -> berth.v1.VMOperation
 	2,  // 12: berth.v1.VolumeOrder.volumes:type_name -> berth.v1.VolumeAccess
-	20, // 13: berth.v1.VolumeOrder.replication:type_name -> berth.v1.MirrorOrder
-	21, // 14: berth.v1.VolumeOrder.inherited_policy:type_name -> berth.v1.BackupPolicy
-	22, // 15: berth.v1.VolumeOrder.stored_backups:type_name -> berth.v1.StoredBackup
-	12, // 16: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
-	23, // 17: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
+	22, // 13: berth.v1.VolumeOrder.replication:type_name -> berth.v1.MirrorOrder
+	23, // 14: berth.v1.VolumeOrder.inherited_policy:type_name -> berth.v1.BackupPolicy
+	24, // 15: berth.v1.VolumeOrder.stored_backups:type_name -> berth.v1.StoredBackup
+	14, // 16: berth.v1.VolumeResult.handle:type_name -> berth.v1.VolumeResult.HandleEntry
+	25, // 17: berth.v1.VolumeResult.snapshot:type_name -> berth.v1.VolumeSnapshot
 	5,  // 18: berth.v1.VolumeResult.survey:type_name -> berth.v1.VolumeSurvey
-	24, // 19: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
-	22, // 20: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
-	25, // 21: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
-	23, // 22: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
-	26, // 23: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
-	23, // 24: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
-	17, // 25: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
-	18, // 26: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
-	13, // 27: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	26, // 19: berth.v1.VolumeResult.backups:type_name -> berth.v1.VolumeBackup
+	24, // 20: berth.v1.VolumeResult.stored:type_name -> berth.v1.StoredBackup
+	27, // 21: berth.v1.VolumeResult.repositories:type_name -> berth.v1.BackupRepository
+	25, // 22: berth.v1.VolumeResult.snapshots:type_name -> berth.v1.VolumeSnapshot
+	28, // 23: berth.v1.VolumeResult.replication:type_name -> berth.v1.MirrorResult
+	29, // 24: berth.v1.VolumeResult.disks:type_name -> berth.v1.InstanceDisk
+	25, // 25: berth.v1.VolumeSurvey.snapshots:type_name -> berth.v1.VolumeSnapshot
+	17, // 26: berth.v1.OpenInstanceVolumeResponse.volume:type_name -> berth.v1.Volume
+	17, // 27: berth.v1.OpenInstanceVolumeResponse.disks:type_name -> berth.v1.Volume
+	19, // 28: berth.v1.BackupAccess.target:type_name -> berth.v1.BackupTarget
+	20, // 29: berth.v1.BackupAccess.scope:type_name -> berth.v1.BackupScope
+	15, // 30: berth.v1.BackupAccess.credentials:type_name -> berth.v1.BackupAccess.CredentialsEntry
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_volume_order_proto_init() }
@@ -1251,6 +1406,7 @@ func file_berth_v1_volume_order_proto_init() {
 		return
 	}
 	file_berth_v1_backup_target_proto_init()
+	file_berth_v1_instance_volume_proto_init()
 	file_berth_v1_replication_proto_init()
 	file_berth_v1_storage_proto_init()
 	file_berth_v1_vm_snapshot_proto_init()
@@ -1261,7 +1417,7 @@ func file_berth_v1_volume_order_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_volume_order_proto_rawDesc), len(file_berth_v1_volume_order_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -31,7 +31,6 @@ import (
 	"github.com/berthd/berth/server/internal/storage/backup"
 	"github.com/berthd/berth/server/internal/storage/ceph"
 	"github.com/berthd/berth/server/internal/storage/clusterbackup"
-	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/replication"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 	"github.com/berthd/berth/server/internal/traffic"
@@ -131,7 +130,6 @@ func New(h *feature.Host, c Config) *Set {
 			UploadVolume:      s.Storage.Volumes.Upload,
 			CreationError:     s.Storage.Volumes.CreationError,
 			Snapshot:          s.Storage.SnapshotForClone,
-			RetainedDisks:     lineage.Retained,
 			FindBackup:        s.Backup.Find,
 			RestoreProgress:   s.Storage.Volumes.WithProgress,
 			AbandonRestores:   s.Storage.Volumes.AbandonRestores,

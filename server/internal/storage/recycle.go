@@ -1,8 +1,8 @@
 package storage
 
 import (
+	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
@@ -12,9 +12,10 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// recycleService serves the recycle bin. Agents own the disks of jobs in it, and report them with their node.
+// recycleService serves the recycle bin.
 type recycleService struct {
 	berthv1.UnimplementedRecycleServiceServer
 	a *Service
@@ -37,7 +38,7 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 		resp.InstanceDisks = slices.DeleteFunc(claims.OnNode(node), func(d *berthv1.RetainedDisk) bool { return ns != "*" && ns != d.GetNamespace() })
 	}
 	for _, d := range lineage.Retained(view) {
-		claim := claims.Claim(view.Alloc(d.GetId()))
+		claim := claims.ClaimOn(d)
 		if claim.Head != nil && claim.Until.IsZero() {
 			d.ExpireTime = nil
 		}
@@ -82,13 +83,17 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 	if d.GetDeleteTime() != nil {
 		return s.restoreItem(ctx, d, q.GetAllocId())
 	}
+	v, err := volumeOf(view, d)
+	if err != nil {
+		return nil, err
+	}
 	head, err := restoreTarget(view, d, q.GetAllocId())
 	if err == nil {
 		d.Task = taskOfDisk(rpc.JobOfAlloc(view, head).GroupNamed(head.GetGroup()), d)
 		err = checkRestore(view, d, head)
 	}
 	if err == nil {
-		err = s.a.orderRecycle(ctx, head.GetNodeId(), &berthv1.RecycleOrder{AllocId: head.GetId(), Restore: d})
+		err = s.a.Volumes.RestoreToInstance(ctx, v, head, d.GetTask())
 	}
 	if err != nil {
 		return nil, err
@@ -97,9 +102,8 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 		return nil, problem.New(problem.Conflict, "disk_id", "%s was replaced during the restore; no data was lost", head.Name()).
 			WithRemedy("check %s, and retry", problem.Command("berth recycle list"))
 	}
-	// Disks on the same node are moved rather than copied, so their instance must not wait for them.
-	if claim := lineage.NewIndex(view).Claim(view.Alloc(d.GetId())); claim.Head != nil && !d.BelongsTo(head) && !claim.Wanted && d.GetNodeId() == head.GetNodeId() {
-		if err := s.a.collectOwners(ctx, view, d, claim); err != nil {
+	if claim := lineage.NewIndex(view).ClaimOn(d); claim.Head != nil && !d.BelongsTo(head) && !claim.Wanted {
+		if err := s.a.collectOwners(ctx, view, d); err != nil {
 			return nil, err
 		}
 	}
@@ -110,6 +114,21 @@ func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.Rest
 	stopped, err := s.a.Core.StopAlloc(ctx, &berthv1.StopAllocRequest{AllocId: head.GetId()})
 	resp.EvaluationId = stopped.GetEvaluationId()
 	return resp, err
+}
+
+// volumeOf returns the volume of an instance's item in the recycle bin.
+func volumeOf(view *state.View, d *berthv1.RetainedDisk) (*berthv1.Volume, error) {
+	for v := range lineage.VolumesOfJob(view, cmp.Or(d.GetNamespace(), tenancy.Retired("")), d.GetJob()) {
+		if v.GetState().GetId() == d.GetId() {
+			return v, nil
+		}
+	}
+	return nil, errOldAgent(d.GetNodeName())
+}
+
+func errOldAgent(node string) error {
+	return problem.New(problem.Conflict, "disk_id", "the agent of node %s is too old for this change of its disks", node).
+		WithRemedy("upgrade that agent, which restarts no workload")
 }
 
 // restoreTarget returns the latest allocation of the instance that owned the disk or, if allocID
@@ -148,14 +167,14 @@ func taskOfDisk(g *berthv1.Group, d *berthv1.RetainedDisk) string {
 func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc) error {
 	g := rpc.JobOfAlloc(view, head).GroupNamed(head.GetGroup())
 	single := berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetDisk()}
-	switch claim := lineage.NewIndex(view).Claim(view.Alloc(d.GetId())); {
+	switch claim, node := lineage.NewIndex(view).ClaimOn(d), view.Node(head.GetNodeId()); {
+	case node != nil && !volumerules.HasDirectories(node):
+		return errOldAgent(node.GetName())
 	case !lineage.Restorable(d, head.GetNamespace()):
 		return problem.New(problem.Denied, "alloc_id", "the disk belongs to namespace %q", d.GetNamespace())
 	case claim.Head != nil && d.GetCopiedTo() == "" && (claim.Wanted || d.BelongsTo(head)):
 		return problem.New(problem.Conflict, "disk_id", "these are the current disks of %s", d.Instance()).
 			WithRemedy("start the instance with %s or %s", problem.Command("berth job run"), problem.Command("berth job scale"))
-	case g.Leased() && (single.Name != "" || !d.BelongsTo(head)):
-		return problem.New(problem.Conflict, "disk_id", "%s has its disks on shared storage, and can receive only those of an earlier job of its name", head.Name())
 	case single.Name != "" && !slices.ContainsFunc(g.PersistentDisks(), single.SameName):
 		return problem.New(problem.Conflict, "disk_id", "%s has no disk %q in task %q", head.Name(), single.Name, single.Task).
 			WithRemedy("add the disk to the job first")
@@ -174,23 +193,26 @@ func (s recycleService) DeleteRetainedDisk(ctx context.Context, q *berthv1.Delet
 	if d.GetDeleteTime() != nil {
 		return &berthv1.DeleteRetainedDiskResponse{}, s.destroyItem(ctx, view, d)
 	}
-	owner := view.Alloc(d.GetId())
-	claim := lineage.NewIndex(view).Claim(owner)
-	if claim.Wanted || owner != nil && !owner.Ended() {
+	v, err := volumeOf(view, d)
+	if err != nil {
+		return nil, err
+	}
+	claim := lineage.NewIndex(view).ClaimOn(d)
+	if claim.Wanted && d.GetCopiedTo() == "" {
 		return nil, problem.New(problem.Conflict, "disk_id", "%s still needs these disks", d.Instance()).WithRemedy("stop the job first")
 	}
-	if err := s.a.orderRecycle(ctx, d.GetNodeId(), &berthv1.RecycleOrder{DeleteIds: []string{d.GetId()}}); err != nil || owner == nil {
+	if err := s.a.Volumes.Discard(ctx, v); err != nil || claim.Head == nil || claim.Wanted {
 		return &berthv1.DeleteRetainedDiskResponse{}, err
 	}
-	return &berthv1.DeleteRetainedDiskResponse{}, s.a.collectOwners(ctx, view, d, claim)
+	return &berthv1.DeleteRetainedDiskResponse{}, s.a.collectOwners(ctx, view, d)
 }
 
 // collectOwners garbage-collects the allocations that refer to disks that are gone, so that their
 // instance does not wait for those disks.
-func (a *Service) collectOwners(ctx context.Context, view *state.View, d *berthv1.RetainedDisk, claim lineage.Claim) error {
+func (a *Service) collectOwners(ctx context.Context, view *state.View, d *berthv1.RetainedDisk) error {
 	var ids []string
 	for alloc := range view.AllocsByJob(d.GetNamespace(), d.GetJob()) {
-		if alloc.GetId() == d.GetId() || claim.Head != nil && d.BelongsTo(alloc) {
+		if d.BelongsTo(alloc) {
 			ids = append(ids, alloc.GetId())
 		}
 	}
@@ -211,31 +233,28 @@ func (s recycleService) StartEmpty(ctx context.Context, q *berthv1.StartEmptyReq
 	if err := CheckUnprotectedDisks(s.a.Store.View(), a.GetId(), "abandon"); err != nil {
 		return nil, err
 	}
-	return &berthv1.StartEmptyResponse{}, s.a.orderRecycle(ctx, a.GetNodeId(), &berthv1.RecycleOrder{AllocId: a.GetId(), StartEmpty: true})
-}
-
-func (a *Service) orderRecycle(ctx context.Context, nodeID string, order *berthv1.RecycleOrder) error {
-	if node := a.Store.View().Node(nodeID); node.GetStatus() != berthv1.Node_ready {
-		return problem.New(problem.Conflict, "", "node %s is not ready", nodeID).WithRemedy("retry when the node is ready")
+	if node := s.a.Store.View().Node(a.GetNodeId()); node.GetStatus() != berthv1.Node_ready {
+		return nil, problem.New(problem.Conflict, "", "node %s is not ready", a.GetNodeName()).WithRemedy("retry when the node is ready")
 	}
-	return a.Order(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Recycle{Recycle: order}}, func(*berthv1.StreamFrame) error { return nil })
-}
-
-// DiscardDisks orders nodes to delete all disks that a job has in view. A node that cannot be
-// reached keeps its disks, and lists them in the recycle bin when it returns.
-func (a *Service) DiscardDisks(ctx context.Context, view *state.View, job *berthv1.Job) {
-	ids := map[string][]string{}
-	for alloc := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
-		if rpc.JobOfAlloc(view, alloc).KeepsDisks(alloc.GetGroup()) {
-			ids[alloc.GetNodeId()] = append(ids[alloc.GetNodeId()], alloc.GetId())
+	order := func() error {
+		recycle := &berthv1.StreamOrder_Recycle{Recycle: &berthv1.RecycleOrder{AllocId: a.GetId(), StartEmpty: true}}
+		return s.a.Order(ctx, a.GetNodeId(), &berthv1.StreamOrder{Order: recycle}, func(*berthv1.StreamFrame) error { return nil })
+	}
+	// The node answers first, because it knows whether only single disks are lost.
+	if err = order(); problem.Is(err, problem.NotFound) && rpc.JobOfAlloc(s.a.Store.View(), a).HasInstanceVolume(a.GetGroup()) {
+		if err = s.a.Volumes.StartEmpty(ctx, a); err == nil {
+			_ = order() // only ends the allocation's backoff
 		}
 	}
-	for _, d := range lineage.RetainedOf(view, job) {
-		ids[d.GetNodeId()] = append(ids[d.GetNodeId()], d.GetId())
-	}
-	for _, node := range slices.Sorted(maps.Keys(ids)) {
-		if err := a.orderRecycle(ctx, node, &berthv1.RecycleOrder{DeleteIds: ids[node]}); err != nil {
-			a.Log.Warn("cannot delete a job's disks; they stay in the recycle bin", "job", job.GetName(), "node", node, "error", err)
+	return &berthv1.StartEmptyResponse{}, err
+}
+
+// DiscardDisks has the volumes that a job has in view destroyed. The agent of a node that is down does that when it
+// returns. Disks on an agent of feature level 4 go to the recycle bin instead.
+func (a *Service) DiscardDisks(ctx context.Context, view *state.View, job *berthv1.Job) {
+	for _, v := range lineage.OwnVolumes(view, job) {
+		if err := a.Volumes.Discard(ctx, v); err != nil && !problem.Is(err, problem.NotFound) {
+			a.Log.Warn("cannot delete a job's disks; they stay in the recycle bin", "job", job.GetName(), "volume", v.GetName(), "error", err)
 		}
 	}
 }

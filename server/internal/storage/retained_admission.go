@@ -17,8 +17,11 @@ import (
 func checkRetainedDisks(_ context.Context, s *feature.Submission) error {
 	view, job, namespace := s.View, s.Job, s.Job.GetNamespace()
 	quota, wanted := projectpolicy.Of(view, namespace).Quota().GetDiskMib(), keptDiskMiB(job)
-	if quota == 0 || wanted <= keptDiskMiB(s.Stored()) {
+	if wanted <= keptDiskMiB(s.Stored()) {
 		return nil
+	}
+	if err := volumerules.CheckInstanceBinLimit(view, namespace); err != nil || quota == 0 {
+		return err
 	}
 	var retained uint64
 	for d := range volumerules.Retained(view, namespace) {

@@ -110,7 +110,7 @@ func checkInstanceVolumes(ctx context.Context, s *feature.Submission) error {
 			addMissing(other)
 		}
 	}
-	if len(missing)+len(slices.Collect(countedVolumes(view, namespace))) <= int(*limit) {
+	if len(missing)+len(slices.Collect(volumerules.Counted(view, namespace))) <= int(*limit) {
 		return nil
 	}
 	return problem.New(problem.Exhausted, "namespace", "the job's per_instance volumes would exceed the limit of %d volumes in namespace %q", *limit, namespace).

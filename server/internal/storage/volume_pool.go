@@ -3,7 +3,6 @@ package storage
 import (
 	"cmp"
 	"context"
-	"iter"
 	"strings"
 
 	"github.com/berthd/berth/internal/packs/packkind"
@@ -46,12 +45,18 @@ func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 }
 
 func checkVolumeCount(ctx context.Context, view *state.View, namespace string) error {
-	return rpc.CheckCount(ctx, view, "volume", namespace, countedVolumes(view, namespace))
+	return rpc.CheckCount(ctx, view, "volume", namespace, volumerules.Counted(view, namespace))
 }
 
-// countedVolumes iterates over the volumes that count towards max_count. A VM counts instead of its volumes.
-func countedVolumes(view *state.View, namespace string) iter.Seq[*berthv1.Volume] {
-	return rpc.FilterSeq(volumerules.Live(view, namespace), func(v *berthv1.Volume) bool { return v.GetState().GetVm() == "" })
+// checkUnowned refuses the deletion or renaming of a volume that belongs to a VM or to a job's instance.
+func checkUnowned(v *berthv1.Volume) error {
+	switch {
+	case v.GetState().GetVm() != "":
+		return errVMDisk(v)
+	case volumerules.InstanceOf(v) != nil:
+		return volumerules.ErrInstanceVolume(v)
+	}
+	return nil
 }
 
 // errVMDisk refuses a change of a volume that its VM determines.
@@ -68,6 +73,9 @@ func (s volumeService) UpdateVolume(ctx context.Context, q *berthv1.UpdateVolume
 	}
 	if err != nil {
 		return nil, err
+	}
+	if volumerules.InstanceOf(v) != nil {
+		return nil, volumerules.ErrInstanceVolume(v)
 	}
 	if old, next := v.GetSpec(), q.GetSpec(); v.GetState().GetVm() != "" &&
 		(cmp.Or(next.GetPool(), old.GetPool()) != old.GetPool() || cmp.Or(next.GetSizeMib(), old.GetSizeMib()) != old.GetSizeMib()) {

@@ -99,7 +99,11 @@ func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
 		})
 	}
 	for _, w := range v.GetState().GetWriters() {
-		w.NodeName = view.Node(w.GetNodeId()).GetName()
+		if w.NodeName = view.Node(w.GetNodeId()).GetName(); volumerules.InstanceOf(v) != nil { // it needs no grant
+			v.Claims = append(v.Claims, &berthv1.VolumeClaim{
+				AllocId: w.GetAllocId(), AllocName: volumerules.AsRetained(v).Instance(), Namespace: v.GetNamespace(), Access: berthv1.AccessSingleWriter, NodeName: w.GetNodeName(),
+			})
+		}
 	}
 	if move := v.GetState().GetMove(); move != nil {
 		move.NodeName = view.Node(move.GetNodeId()).GetName()

@@ -57,8 +57,8 @@ func (s volumeService) DeleteVolume(ctx context.Context, q *berthv1.DeleteVolume
 	switch {
 	case err != nil:
 		return nil, err
-	case v.GetState().GetVm() != "":
-		return nil, errVMDisk(v)
+	case checkUnowned(v) != nil:
+		return nil, checkUnowned(v)
 	case v.GetType() == berthv1.VolumeHost:
 		return nil, problem.New(problem.Invalid, "name", "%q is a host volume, which Berth never deletes", v.GetName()).
 			WithRemedy("remove it from host_volumes in the configuration of node %s", v.GetNodeName())
@@ -88,8 +88,8 @@ func (s volumeService) RenameVolume(ctx context.Context, q *berthv1.RenameVolume
 		return nil, volumerules.NotAdopted(view, v)
 	case v.GetState().GetDeleteTime() != nil:
 		return nil, problem.New(problem.NotFound, "name", "volume %.80q is in the recycle bin", q.GetName()).WithRemedy("restore it under the new name")
-	case v.GetState().GetVm() != "":
-		return nil, errVMDisk(v)
+	case checkUnowned(v) != nil:
+		return nil, checkUnowned(v)
 	case q.GetNewName() == v.GetName():
 		return nil, problem.New(problem.Invalid, "new_name", "volume %q already has that name", v.GetName())
 	}

@@ -159,17 +159,9 @@ func (c creation) volumeDisk(view *state.View, config *berthv1.QemuConfig, name 
 	return d
 }
 
-// checkJobDisks refuses a new job that would find the disks of an earlier one, or whose volumes do not fit.
+// checkJobDisks refuses a new job whose volumes do not fit.
 func (c creation) checkJobDisks(view *state.View, job *berthv1.Job) error {
 	namespace, g := job.GetNamespace(), job.GetGroups()[0]
-	if slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return t.SharedStorage() != "" }) {
-		for _, d := range c.RetainedDisks(view) {
-			if d.GetNamespace() == namespace && d.GetJob() == job.GetName() {
-				return problem.New(problem.Conflict, "name", "an earlier job named %q still has disks in the recycle bin", job.GetName()).
-					WithRemedy("choose another name, or delete them with %s %s", problem.Command("berth recycle delete"), job.GetName())
-			}
-		}
-	}
 	all := &withVolumes{View: view}
 	for _, request := range g.GetVolumes() {
 		spec := request.GetPerInstance()

@@ -41,8 +41,6 @@ type Config struct {
 	RestoreProgress func(view *state.View, namespace string, r *berthv1.RestoreStatus) *berthv1.RestoreStatus
 	// AbandonRestores ends the restores of a job's VMs, which a deletion would otherwise wait for.
 	AbandonRestores func(ctx context.Context, namespace, job string) error
-	// RetainedDisks returns the disks of jobs in the recycle bin.
-	RetainedDisks func(*state.View) []*berthv1.RetainedDisk
 	// CheckBackupTarget returns an error unless a namespace can use a target.
 	CheckBackupTarget func(namespace, name string) error
 	// LastBackup returns the state of the backups of an allocation's VM, or nil if it is unknown.

@@ -27,6 +27,7 @@ type Allocs interface {
 	Running(prefix, task string) (drivers.Driver, *drivers.Task, error)
 	Signal(ctx context.Context, prefix, task, signal string) error
 	Restart(prefix, task string) error
+	StartEmpty(allocID string) error
 	HandOver(ctx context.Context, id, successor string, stream runner.Talk) error
 }
 
@@ -152,7 +153,7 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 	case *berthv1.StreamOrder_Restart:
 		return s.allocs.Restart(o.Restart.GetAllocId(), o.Restart.GetTask())
 	case *berthv1.StreamOrder_SendDisk, *berthv1.StreamOrder_Recycle:
-		return s.serveDisks(ctx, order, out)
+		return s.serveDisks(order)
 	case *berthv1.StreamOrder_HandOver:
 		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &migrationStream{ctx, out, in})
 	case *berthv1.StreamOrder_DeviceStats, *berthv1.StreamOrder_PartitionDevice:

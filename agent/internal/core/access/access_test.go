@@ -34,7 +34,6 @@ type oneAlloc struct {
 	ended  atomic.Bool
 	ending chan struct{}
 	driver drivers.Driver
-	data   string // its sticky disk
 	calls  []string
 }
 
@@ -42,7 +41,7 @@ func (o *oneAlloc) Find(prefix string) (*runner.AllocInfo, error) {
 	if prefix != "a1" {
 		return nil, problem.New(problem.NotFound, prefix, "there is no such allocation on this node")
 	}
-	return &runner.AllocInfo{ID: "a1", Tasks: o.tasks, Dir: o.dir, Logs: filepath.Join(o.dir, "logs"), Data: o.data, Ended: o.ended.Load(), Ending: o.ending}, nil
+	return &runner.AllocInfo{ID: "a1", Tasks: o.tasks, Dir: o.dir, Logs: filepath.Join(o.dir, "logs"), Ended: o.ended.Load(), Ending: o.ending}, nil
 }
 
 func (o *oneAlloc) Running(string, string) (drivers.Driver, *drivers.Task, error) {
@@ -53,6 +52,8 @@ func (o *oneAlloc) Signal(_ context.Context, _, task, signal string) error {
 	o.calls = append(o.calls, "signal "+task+" "+signal)
 	return nil
 }
+
+func (*oneAlloc) StartEmpty(string) error { return nil }
 
 func (o *oneAlloc) HandOver(_ context.Context, _, successor string, migrationStream runner.Talk) error {
 	o.calls = append(o.calls, "hand over to "+successor)

@@ -24,7 +24,7 @@ type Copies struct {
 	// Driver returns the named driver, or nil.
 	Driver func(name string) drivers.Driver
 	// Retain moves the directory data into the recycle bin, as the disks of the instance that d names.
-	Retain func(d *berthv1.RetainedDisk, data string) (*berthv1.RetainedDisk, error)
+	Retain func(d *berthv1.RetainedDisk, data string) (id string, _ error)
 }
 
 // serveCopy handles disk copy requests. It returns false for any other request.

@@ -39,7 +39,7 @@ func (s *Server) stageBackup(ctx context.Context, backups *backup.Keeper, ref *b
 	if err := unpacker.UnpackDisks(ctx, layers, persist.DiskDir(data, b.GetTask())); err != nil {
 		return err
 	}
-	if entry, err = s.disks.Retain(entry, data); err != nil {
+	if entry.Id, err = s.disks.Retain(entry, data); err != nil {
 		return problem.New(problem.Unavailable, "", "moving the disks to the recycle bin: %w", err)
 	}
 	if err := out.sendResult(b, nil); err != nil {

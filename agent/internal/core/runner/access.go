@@ -18,9 +18,7 @@ type AllocInfo struct {
 	Tasks []string
 	// Dir is the directory that users can read. It contains Logs.
 	Dir, Logs string
-	// Data is the sticky disk's directory, or "".
-	Data  string
-	Ended bool
+	Ended     bool
 	// Ending is closed when the last task of an allocation that had not ended terminates. It may be nil.
 	Ending <-chan struct{}
 }
@@ -33,9 +31,6 @@ func (m *Manager) Find(prefix string) (*AllocInfo, error) {
 	}
 	ending := a.nextEnd() // before terminal, so that no end is missed
 	info := &AllocInfo{ID: a.id, Dir: m.cfg.Layout.AllocDir(a.id), Logs: m.cfg.Layout.LogsDir(a.id), Ended: a.terminal(), Ending: ending}
-	if a.keepsDisk() {
-		info.Data = m.cfg.Layout.DataDir(a.id)
-	}
 	for _, t := range a.tasks {
 		info.Tasks = append(info.Tasks, t.name)
 	}

@@ -3,8 +3,6 @@ package runner
 import (
 	"cmp"
 	"context"
-	"io"
-	"path/filepath"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
@@ -12,14 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DataDir returns an allocation's persistent directory.
-func (l Layout) DataDir(alloc string) string {
-	return filepath.Join(l.AllocDir(alloc), "shared", "data")
-}
-
 func (m *Manager) newDiskManager() *disks.Manager {
 	return disks.New(disks.Config{
-		Dir: m.cfg.Layout.Data, Storage: m.cfg.Layout.Storage, Log: m.log,
+		Dir: m.cfg.Layout.Data, Storage: m.cfg.Layout.Storage, Log: m.log, Servers: m.cfg.Volumes,
 		Owner: func(id string) *disks.Owner {
 			m.mu.Lock()
 			a := m.allocs[id]
@@ -29,17 +22,6 @@ func (m *Manager) newDiskManager() *disks.Manager {
 			}
 			return a.diskOwner()
 		},
-		Fetch: func(ctx context.Context, alloc, disk string) (io.ReadCloser, error) {
-			if disk != "" {
-				return m.cfg.FetchRetainedDisk(ctx, alloc, disk)
-			}
-			return m.cfg.FetchDisk(ctx, alloc)
-		},
-		Report: func(retained []*berthv1.RetainedDisk) {
-			if m.cfg.ReportDisks != nil {
-				m.cfg.ReportDisks(retained)
-			}
-		},
 	})
 }
 
@@ -48,11 +30,7 @@ func (a *alloc) diskOwner() *disks.Owner {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	local := &berthv1.Alloc{Tasks: a.orderedStates()}
-	o := &disks.Owner{Alloc: a.cur, Job: a.job, Started: local.Ran(), MovedTo: cmp.Or(local.MovedTo(), a.cur.MovedTo())}
-	if ended {
-		o.Ended = a.statusSince
-	}
-	return o
+	return &disks.Owner{Alloc: a.cur, Job: a.job, Started: local.Ran(), Ended: ended, MovedTo: cmp.Or(local.MovedTo(), a.cur.MovedTo())}
 }
 
 // keepsDisk reports whether the allocation's directories contain persistent data.
@@ -64,7 +42,7 @@ func (a *alloc) trackDisks() {
 	}
 }
 
-// removeDirs removes an allocation's directories, after moving its persistent data to the recycle bin.
+// removeDirs removes an allocation's directories, after taking its persistent data out of them.
 func (m *Manager) removeDirs(o *disks.Owner, collected bool) error {
 	// Run Teardown before deleting the hooks' undo records. If the store was lost, it has not run
 	// yet.
@@ -87,26 +65,18 @@ func (m *Manager) removeOrphan(id string) error {
 	return m.removeDirs(&disks.Owner{Alloc: &berthv1.Alloc{Id: id}}, false)
 }
 
-// SendDisks writes the persistent data that the order specifies to w, as a tar archive.
-func (m *Manager) SendDisks(ctx context.Context, order *berthv1.SendDiskOrder, w io.Writer) error {
-	return m.disks.Send(ctx, order.GetAllocId(), order.GetLineage(), w)
-}
-
-// Recycle executes an operator's recycle bin request.
-func (m *Manager) Recycle(ctx context.Context, order *berthv1.RecycleOrder) error {
-	if err := m.disks.Serve(ctx, m.cfg.Node().GetId(), order); err != nil {
-		return err
-	}
-	if a, err := m.find(order.GetAllocId()); err == nil {
+// StartEmpty is disks.Manager.StartEmpty. It also ends the backoff of the allocation's tasks.
+func (m *Manager) StartEmpty(allocID string) error {
+	err := m.disks.StartEmpty(allocID)
+	if a, missing := m.find(allocID); missing == nil {
 		for _, t := range a.tasks {
-			t.updateAndWake(func() {}) // wake the task from its backoff
+			t.updateAndWake(func() {})
 		}
 	}
-	return nil
+	return err
 }
 
-// RetainDisks moves a directory that was unpacked from a backup into the recycle bin, as the disks
-// of the instance that d names. It returns the new entry.
-func (m *Manager) RetainDisks(d *berthv1.RetainedDisk, data string) (*berthv1.RetainedDisk, error) {
+// RetainDisks is disks.Manager.Retain.
+func (m *Manager) RetainDisks(d *berthv1.RetainedDisk, data string) (id string, _ error) {
 	return m.disks.Retain(d, data)
 }

@@ -35,6 +35,7 @@ type node struct {
 	rebooted bool
 	hooks    []hook.Hook
 	layerDir string // the writable layer of every task
+	volume   instanceVolume
 
 	// State of the current agent.
 	m      *Manager
@@ -102,7 +103,7 @@ func (n *node) load() {
 		},
 		Fault:   func(p string) error { return n.faultAt(p) },
 		Catalog: n.catalog, Hooks: n.hooks, TakeOver: n.takeOver,
-		Prober: n.prober,
+		Prober: n.prober, Volumes: n,
 	})
 	if err := n.m.Restore(); err != nil {
 		n.t.Fatal(err)

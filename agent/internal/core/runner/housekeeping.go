@@ -79,6 +79,9 @@ func (m *Manager) Disconnected(since time.Time) {
 	m.mu.Lock()
 	m.disconnectedAt = since
 	m.mu.Unlock()
+	if since.IsZero() {
+		m.disks.ScheduleReport()
+	}
 	m.wakeHousekeeping()
 }
 
@@ -112,6 +115,9 @@ func (m *Manager) stopDisconnected() time.Duration {
 // allocEnded is called when an allocation's last task has terminated.
 func (m *Manager) allocEnded(a *alloc) {
 	m.log.Info("alloc terminated", "alloc", a.id)
+	if a.keepsDisk() { // its data is not a volume yet
+		m.disks.ScheduleReport()
+	}
 	m.mu.Lock()
 	running := m.ctx != nil && m.ctx.Err() == nil
 	if running && hasExclusiveCPUs(a.current().GetAssignment()) {
@@ -197,7 +203,7 @@ func (m *Manager) pruneJobs(reassigned *assignedAlloc) {
 }
 
 // deleteOldDirs deletes the directories of terminated allocations, oldest first, while there are
-// too many or the disk is too full. It keeps those with a disk that a successor may need. Records
+// too many or the disk is too full. It keeps those with disks that are not a volume yet. Records
 // remain until the servers unassign the allocation.
 func (m *Manager) deleteOldDirs() {
 	type deadAlloc struct {

@@ -3,7 +3,6 @@ package runner
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -45,13 +44,8 @@ type Config struct {
 	Driver func(name string) drivers.Driver
 	// Node returns the current node, which is immutable.
 	Node func() *berthv1.Node
-	// FetchDisk streams an allocation's sticky disk, as a tar archive, from the node that has it.
-	// NotFound means that it will never be available.
-	FetchDisk func(ctx context.Context, allocID string) (io.ReadCloser, error)
-	// FetchRetainedDisk is like FetchDisk, for a disk in another node's recycle bin.
-	FetchRetainedDisk func(ctx context.Context, allocID, diskID string) (io.ReadCloser, error)
-	// ReportDisks, if set, receives the node's retained disks whenever they change.
-	ReportDisks func([]*berthv1.RetainedDisk)
+	// Volumes provides the volumes of instances. Only a Manager that starts tasks needs it.
+	Volumes disks.Servers
 	// Slurm returns the client to which the commands in Slurm jobs are relayed.
 	Slurm func() (berthv1.SlurmServiceClient, error)
 	// Shim is agent.Config.Shim.

@@ -1,27 +1,61 @@
 package runner
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/berthd/berth/agent/internal/storage/disk"
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/directory"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// instanceVolume is the one volume that the servers give to every allocation.
+type instanceVolume struct {
+	mu sync.Mutex
+	// id is empty until the first call creates the volume, with content in the file "id".
+	id, content, emptyReason string
+	// refusals are returned first.
+	refusals []error
+	calls    int
+	// unrecorded is the result of reports.
+	unrecorded error
+}
+
+func (n *node) OpenInstanceVolume(context.Context, *berthv1.OpenInstanceVolumeRequest) (_ *berthv1.OpenInstanceVolumeResponse, err error) {
+	v := &n.volume
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.calls++; len(v.refusals) > 0 {
+		err, v.refusals = v.refusals[0], v.refusals[1:]
+		return nil, err
+	}
+	if v.id == "" {
+		dir := n.t.TempDir()
+		v.id = "v" + filepath.Base(dir)
+		err = errors.Join(os.WriteFile(dir+"/id", []byte(v.content), 0o600), directory.New(n.dir, slog.New(slog.DiscardHandler)).Import(storage.Image{ID: v.id}, dir))
+	}
+	x := &berthv1.VolumeState{Id: v.id, Instance: &berthv1.InstanceVolume{EmptyReason: v.emptyReason}}
+	return &berthv1.OpenInstanceVolumeResponse{Volume: &berthv1.Volume{Name: "j.g.0", State: x}}, err
+}
+
+func (n *node) ReportInstanceVolumes(context.Context, *berthv1.ReportInstanceVolumesRequest) (*berthv1.ReportInstanceVolumesResponse, error) {
+	return &berthv1.ReportInstanceVolumesResponse{}, n.volume.unrecorded
+}
 
 // stickyJob has one instance with a disk and two tasks.
 func stickyJob() *berthv1.Job {
 	job := jobOf(berthv1.Job_service, map[string]map[string]any{"t": {}, "u": {}})
 	job.Groups[0].Stateful = &berthv1.Stateful{StickyDisk: true}
-	job.Groups[0].DiskMib = 1
 	return job
 }
 
@@ -32,13 +66,8 @@ func successor(job *berthv1.Job, id, before string) *berthv1.Alloc {
 	return a
 }
 
-func (n *node) data(id string) string { return Layout{Data: n.dir}.DataDir(id) }
-
-// startWith starts an agent that gets disks from fetch.
-func (n *node) startWith(fetch func(ctx context.Context, id string) (io.ReadCloser, error)) {
-	n.load()
-	n.m.cfg.FetchDisk = fetch
-	n.run()
+func (n *node) data(id string) string {
+	return filepath.Join(Layout{Data: n.dir}.AllocDir(id), "shared", "data")
 }
 
 // leaveDisk runs an allocation that leaves a disk with one file, "id".
@@ -62,11 +91,8 @@ func (n *node) stop(job *berthv1.Job, a *berthv1.Alloc) {
 
 func (n *node) wantData(id, want string) {
 	n.t.Helper()
-	if b, err := os.ReadFile(n.data(id) + "/id"); string(b) != want || want != "" && err != nil {
+	if b, err := os.ReadFile(n.data(id) + "/id"); string(b) != want || err != nil {
 		n.t.Errorf("the disk of %s has %q, want %q (%v)", id, b, want, err)
-	}
-	if left, _ := filepath.Glob(n.dir + "/allocs/*/data.part"); len(left) > 0 {
-		n.t.Errorf("left behind: %v", left)
 	}
 }
 
@@ -83,54 +109,65 @@ func diskEvents(u *berthv1.AllocStatusUpdate) string {
 	return strings.Join(text, "; ")
 }
 
-// packed returns a disk as it arrives from another node.
-func packed(t *testing.T, id string) []byte {
-	dir := t.TempDir()
-	if err := os.WriteFile(dir+"/id", []byte(id), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	var b bytes.Buffer
-	if err := disk.Pack(t.Context(), &b, dir); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
-}
-
 func TestDiskStaysOnItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
 		n.start()
 		defer n.end()
 		n.leaveDisk(job, allocOf(job, "a1"))
-		if info, err := os.Stat(n.data("a1")); err != nil || info.Mode().Perm() != 0o777 {
-			t.Errorf("a new disk: %v, %v", info, err)
-		}
 		n.m.cfg.MaxDead = -1 // every terminated allocation exceeds the limit
-		n.m.deleteOldDirs()
-		n.wantData("a1", "a1")
-		n.restart()
-		n.assign(&berthv1.Assignments{AppliesTo: 2, ResultsIn: 3, Allocs: []*berthv1.Alloc{successor(job, "a2", "a1")}})
-		u := n.want("a2", berthv1.Alloc_running)
-		n.wantData("a2", "a1")
-		if s := diskEvents(u); strings.Count(s, "took over the disks of allocation a1") != 1 {
-			t.Errorf("events = %q", s)
-		}
-		n.m.cfg.MaxDead = -1
 		n.m.deleteOldDirs()
 		if !n.m.cfg.Layout.isEmpty("a1") {
 			t.Error("the unneeded directory still exists")
 		}
-		// A task deletes the data and restarts. The agent does not fetch it again.
+		n.restart()
+		n.assign(&berthv1.Assignments{AppliesTo: 2, ResultsIn: 3, Allocs: []*berthv1.Alloc{successor(job, "a2", "a1")}})
+		u := n.want("a2", berthv1.Alloc_running)
+		n.wantData("a2", "a1")
+		if s := diskEvents(u); !strings.Contains(s, "using volume j.g.0") {
+			t.Errorf("events = %q", s)
+		}
+		calls := n.volume.calls
+		n.restart()
+		if err := n.m.Restart("a2", ""); err != nil {
+			t.Fatal(err)
+		}
+		if n.want("a2", berthv1.Alloc_running); n.volume.calls != calls {
+			t.Error("a restart needed the servers")
+		}
+		// A task deletes the directory and restarts. It waits until the servers give it a new volume.
 		if err := os.RemoveAll(n.data("a2")); err != nil {
 			t.Fatal(err)
 		}
 		if err := n.m.Restart("a2", ""); err != nil {
 			t.Fatal(err)
 		}
-		t.Log(diskEvents(n.want("a2", berthv1.Alloc_running)))
-		if _, err := os.Stat(n.data("a2")); err != nil {
+		if s := diskEvents(n.status("a2")); !strings.Contains(s, "does not have the data of volume j.g.0") {
+			t.Errorf("events = %q", s)
+		}
+		n.volume.id, n.volume.content = "", "new"
+		if err := n.m.StartEmpty("a2"); !problem.Is(err, problem.NotFound) {
 			t.Error(err)
 		}
+		n.want("a2", berthv1.Alloc_running)
+		n.wantData("a2", "new")
+	})
+}
+
+// The disk of an earlier release is kept until it has become a volume.
+func TestDiskWithoutAVolumeIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, job := newNode(t), stickyJob()
+		n.volume.unrecorded = problem.New(problem.Unavailable, "", "the servers are too old")
+		if err := os.MkdirAll(n.data("a1"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		n.start()
+		defer n.end()
+		n.leaveDisk(job, allocOf(job, "a1"))
+		n.m.cfg.MaxDead = -1
+		n.m.deleteOldDirs()
+		n.wantData("a1", "a1")
 	})
 }
 
@@ -147,7 +184,7 @@ func TestDiskComesFromLastStartedAlloc(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.assign(&berthv1.Assignments{AppliesTo: 1, ResultsIn: 1, Allocs: []*berthv1.Alloc{second}})
-		if s := diskEvents(n.want("a2", berthv1.Alloc_pending)); !strings.Contains(s, "allocation a1 has not stopped yet") {
+		if s := diskEvents(n.want("a2", berthv1.Alloc_pending)); !strings.Contains(s, "has not stopped yet") {
 			t.Errorf("events = %q", s)
 		}
 		n.stop(job, second)
@@ -160,85 +197,60 @@ func TestDiskComesFromLastStartedAlloc(t *testing.T) {
 
 func TestDiskComesFromAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, job, whole := newNode(t), stickyJob(), packed(t, "far")
+		n, job := newNode(t), stickyJob()
 		job.Groups[0].Tasks = job.Groups[0].Tasks[:1] // each task retries on its own schedule
-		tries := 0
-		n.startWith(func(_ context.Context, id string) (io.ReadCloser, error) {
-			switch tries++; {
-			case id != "a2":
-				t.Errorf("asked for %s", id)
-			case tries == 1:
-				return nil, problem.New(problem.Unavailable, "", "node n7 is away")
-			case tries == 2: // truncated
-				return io.NopCloser(io.MultiReader(bytes.NewReader(whole[:600]), failingReader{})), nil
-			case tries == 3: // the stream ends with an error
-				return io.NopCloser(io.MultiReader(bytes.NewReader(whole), failingReader{})), nil
-			}
-			return io.NopCloser(bytes.NewReader(whole)), nil
-		})
+		busy := problem.New(problem.Unavailable, "busy", "volume j.g.0 is being copied from node n7")
+		n.volume.content, n.volume.refusals = "far", []error{problem.New(problem.Unavailable, "", "node n7 is away"), busy, busy, busy}
+		n.start()
 		defer n.end()
 		n.assign(complete(1, job, successor(job, "a2", "far")))
 		if s := diskEvents(n.want("a2", berthv1.Alloc_pending)); strings.Count(s, "waiting for its disk: disk: node n7 is away") != 1 {
 			t.Errorf("events = %q", s)
 		}
-		time.Sleep(1500 * time.Millisecond)
-		n.want("a2", berthv1.Alloc_pending)
 		if _, err := os.Stat(n.data("a2")); err == nil {
-			t.Error("a partial disk was accepted")
+			t.Error("the allocation has a disk before its volume has arrived")
 		}
 		time.Sleep(time.Minute)
 		s := diskEvents(n.want("a2", berthv1.Alloc_running))
 		n.wantData("a2", "far")
-		if !strings.Contains(s, "copied from another node: 3 B, 2 files") || tries != 4 {
-			t.Errorf("%d tries, events = %q", tries, s)
+		if strings.Count(s, "waiting for its disk") != 1 || n.volume.calls != 5 {
+			t.Errorf("%d calls, events = %q", n.volume.calls, s)
 		}
 	})
 }
-
-type failingReader struct{}
-
-func (failingReader) Read([]byte) (int, error) { return 0, errors.New("the line is cut") }
 
 func TestMissingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
-		n.startWith(func(context.Context, string) (io.ReadCloser, error) {
-			return nil, problem.New(problem.NotFound, "", "alloc far, which had it, is lost with its node n7")
-		})
+		n.volume.emptyReason = "node n7, which had the disks, was removed"
+		n.start()
 		defer n.end()
 		n.assign(complete(1, job, successor(job, "a2", "far")))
 		s := diskEvents(n.want("a2", berthv1.Alloc_running))
 		n.wantData("a2", "")
-		if s != "disk: starting with empty disks: alloc far, which had it, is lost with its node n7" {
+		if s != "disk: starting with empty disks: node n7, which had the disks, was removed" {
 			t.Errorf("events = %q", s)
 		}
 	})
 }
 
-func TestOversizedAndCancelledDiskTransfer(t *testing.T) {
+func TestStopEndsTheWaitForADisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
-		large := packed(t, strings.Repeat("x", 2<<20))
-		n.startWith(func(ctx context.Context, id string) (io.ReadCloser, error) {
-			if id == "slow" {
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-			return io.NopCloser(bytes.NewReader(large)), nil
-		})
+		n.volume.refusals = slices.Repeat([]error{problem.New(problem.Unavailable, "busy", "volume j.g.0 is being copied from node n7")}, 1000)
+		n.start()
 		defer n.end()
 		slow := successor(job, "slow", "far")
-		n.assign(complete(1, job, successor(job, "large", "far"), slow))
-		if s := diskEvents(n.want("large", berthv1.Alloc_pending)); !strings.Contains(s, "exceeds the group's disk size of 1 MiB") {
+		n.assign(complete(1, job, slow))
+		time.Sleep(10 * time.Second)
+		if s := diskEvents(n.want("slow", berthv1.Alloc_pending)); !strings.Contains(s, "is being copied from node n7") {
 			t.Errorf("events = %q", s)
 		}
-		n.want("slow", berthv1.Alloc_pending)
 		n.stop(job, slow)
-		n.wantData("slow", "")
 	})
 }
 
-// The agent is killed and restarted at every failpoint of a disk transfer. The disk must arrive
+// The agent is killed and restarted at every failpoint of a successor's start. The disk must arrive
 // once and complete, and the tasks must start once.
 func TestDiskSurvivesACrashAnywhere(t *testing.T) {
 	for name, from := range map[string]string{"same node": "a1", "other node": "far", "gone": "none"} {
@@ -254,14 +266,9 @@ func TestDiskSurvivesACrashAnywhere(t *testing.T) {
 }
 
 func crashDisk(t *testing.T, from string, at int) (crashed bool) {
-	n, job, whole := newNode(t), stickyJob(), packed(t, "far")
-	fetch := func(context.Context, string) (io.ReadCloser, error) {
-		if from == "none" {
-			return nil, problem.New(problem.NotFound, "", "it is gone")
-		}
-		return io.NopCloser(bytes.NewReader(whole)), nil
-	}
-	n.startWith(fetch)
+	n, job := newNode(t), stickyJob()
+	n.volume.content = strings.TrimPrefix(from, "none")
+	n.start()
 	defer func() { n.end() }()
 	if from == "a1" {
 		n.leaveDisk(job, allocOf(job, "a1"))
@@ -292,8 +299,7 @@ func crashDisk(t *testing.T, from string, at int) (crashed bool) {
 	note()
 	if crashed {
 		n.fault = nil
-		n.end()
-		n.startWith(fetch)
+		n.restart()
 		time.Sleep(time.Minute)
 	}
 	n.want("a2", berthv1.Alloc_running)

@@ -32,6 +32,9 @@ func (t *task) build() (*drivers.Task, error) {
 func (t *task) specAfter(hooks []hook.Hook) *spec {
 	s := t.alloc.spec(t.name)
 	s.dirs = t.m.cfg.Layout.dirs(t.key)
+	if s.task.SharedStorage() != "" {
+		s.dirs.Home = t.m.disks.Home(t.alloc.id, s.task)
+	}
 	s.variables = variables{t.m.cfg.Catalog, s.alloc.GetNamespace()}
 	s.peers = t.m.peersOf(s.alloc.GetNamespace(), s.task)
 	t.mu.Lock()

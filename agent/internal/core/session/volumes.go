@@ -3,6 +3,9 @@ package session
 import (
 	"context"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -53,4 +56,30 @@ func (c *Client) CloseVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) 
 		return problem.From(err)
 	}
 	return nil
+}
+
+// OpenInstanceVolume returns the volume of an allocation's instance, once it is on this node.
+func (c *Client) OpenInstanceVolume(ctx context.Context, q *berthv1.OpenInstanceVolumeRequest) (*berthv1.OpenInstanceVolumeResponse, error) {
+	rpc, err := c.awaitService(ctx)
+	if err != nil {
+		return nil, err
+	}
+	q.NodeId = c.cfg.Node().GetId()
+	resp, err := rpc.OpenInstanceVolume(ctx, q)
+	if status.Code(err) == codes.Unimplemented {
+		return nil, problem.New(problem.Unavailable, "", "an upgraded agent starts an instance with disks only for upgraded servers").WithRemedy("upgrade all servers")
+	} else if err != nil {
+		return nil, problem.From(err)
+	}
+	return resp, nil
+}
+
+// ReportInstanceVolumes has the servers record the instances' volumes on this node that they do not know.
+func (c *Client) ReportInstanceVolumes(ctx context.Context, q *berthv1.ReportInstanceVolumesRequest) (*berthv1.ReportInstanceVolumesResponse, error) {
+	rpc, err := c.service()
+	if err != nil {
+		return nil, err
+	}
+	q.NodeId = c.cfg.Node().GetId()
+	return rpc.ReportInstanceVolumes(ctx, q)
 }

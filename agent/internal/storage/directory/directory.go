@@ -1,6 +1,7 @@
 // Package directory is the backend of volumes without a size, which are directories in the pool "local" (docs/adr/0092).
 //
 //	.data/ID/files  the content
+//	.data/ID/lent   a link to the content, while an allocation has that in its own directory
 //	.data/ID/name   the volume's name, for operators
 //	NAMESPACE/NAME  a symbolic link to the content, for operators
 //
@@ -55,9 +56,6 @@ func New(agentDir string, log *slog.Logger) *Backend {
 func (b *Backend) dir(img storage.Image) string {
 	return filepath.Join(b.root, dataDir, strings.TrimSuffix(img.ID+"."+img.Stage, "."))
 }
-
-// Path returns the directory with an image's content, which may not exist.
-func (b *Backend) Path(img storage.Image) string { return filepath.Join(b.dir(img), filesDir) }
 
 // isDir reports whether path is a directory, and not a link to one.
 func isDir(path string) (bool, error) {
@@ -117,6 +115,7 @@ func (b *Backend) Commit(_ context.Context, img storage.Image) error {
 		return err
 	}
 	storage.Failpoint()
+	b.RemoveIfEmpty(storage.Image{ID: img.ID})
 	return persist.Move(b.dir(img), b.dir(storage.Image{ID: img.ID}))
 }
 
@@ -134,7 +133,7 @@ func (b *Backend) Grow(_ context.Context, img storage.Image) error { return b.Fi
 // Destroy implements storage.Backend. The deletion follows no symbolic link.
 func (b *Backend) Destroy(ctx context.Context, img storage.Image) error {
 	if img.Stage == "" {
-		if err := b.Unlink(img); err != nil {
+		if err := errors.Join(b.CheckNotLent(img), b.Unlink(img)); err != nil {
 			return err
 		}
 	}

@@ -1,20 +1,28 @@
 package disks
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// eventKind is the type of this hook's task events.
-const eventKind = "disk"
+const (
+	// eventKind is the type of this hook's task events.
+	eventKind = "disk"
+	// callTimeout limits a call to the servers, which wait for a few seconds themselves.
+	callTimeout = 15 * time.Second
+	// busyPause separates the calls during a wait.
+	busyPause = 100 * time.Millisecond
+)
 
 // Name implements hook.Hook.
 func (*Manager) Name() string { return eventKind }
@@ -22,62 +30,100 @@ func (*Manager) Name() string { return eventKind }
 // FailureEvent implements hook.EventNamer.
 func (*Manager) FailureEvent() string { return "waiting for its disk" }
 
-// Setup gives the allocation the disks of its instance. Every failure is retried: an instance
+// Setup gives the allocation the volume of its instance. Every failure is retried: an instance
 // waits for its data rather than start without it.
 func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
-	if !t.Job.KeepsDisks(t.Group.GetName()) {
-		return hook.Result{}, nil
+	o := m.cfg.Owner(t.ID)
+	o.Job = t.Job // the allocation may be updated concurrently
+	if !t.Job.HasInstanceVolume(t.Group.GetName()) {
+		return hook.Result{}, hook.Transient(m.keepLent(o))
 	}
-	return hook.Result{}, hook.Transient(m.setup(ctx, t))
+	r, err := m.resume(o, t)
+	if r == nil && err == nil {
+		err = m.open(ctx, o, t)
+	}
+	return hook.Result{}, hook.Transient(err)
 }
 
-// Recover records the data of a running allocation, in case its record is missing or outdated.
-func (m *Manager) Recover(_ context.Context, t *hook.Task) error { return m.Track(m.cfg.Owner(t.ID)) }
-
-// Teardown leaves the data in place, and schedules a report of it.
-func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
-	if exists(filepath.Join(m.privateDir(a.ID), recordFile)) {
-		m.scheduleScan()
+// keepLent is resume for an allocation whose group has become ephemeral while it ran.
+func (m *Manager) keepLent(o *Owner) error {
+	if !o.Started {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := m.load(o); r != nil && r.Volume != "" && m.volumes.Find(image(r.Volume)) == nil {
+		return m.volumes.Lend(image(r.Volume), m.dataDir(r.ID))
 	}
 	return nil
 }
 
-func (m *Manager) setup(ctx context.Context, t *hook.Task) error {
-	o := m.cfg.Owner(t.ID)
-	o.Job = t.Job // the allocation may be updated concurrently
-	if err := m.claimShared(ctx, o, t); err != nil {
-		return err
+// resume prepares an allocation that already has its data, without a server. It returns nil for any other.
+func (m *Manager) resume(o *Owner, t *hook.Task) (*record, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.load(o)
+	switch {
+	case r.Volume == "" && (m.hasData(r) || o.Started && !r.Attached): // from an earlier release, or from an ephemeral version
+		if err := m.attachOwn(o, r); err != nil {
+			return nil, err
+		}
+	case !r.Attached:
+		return nil, nil
+	case t.Group.Leased():
+	case r.Volume == "" || problem.Is(m.volumes.Find(image(r.Volume)), problem.NotFound):
+		return nil, nil
+	default: // the agent may have crashed after a Teardown
+		if err := m.volumes.Lend(image(r.Volume), m.dataDir(r.ID)); err != nil {
+			return nil, err
+		}
 	}
-	if err := m.takeRestored(ctx, o, t); err != nil {
-		return err
+	return r, m.checkLost(r, t)
+}
+
+// attachOwn lets an allocation continue with data that is not a volume yet. Run makes it one.
+func (m *Manager) attachOwn(o *Owner, r *record) error {
+	if r.Attached {
+		return nil
 	}
-	remote, err := m.prepareLocal(o, t)
+	if o.Job.KeepsLocalDisks(r.Group) {
+		if err := m.createDataDir(r.ID); err != nil {
+			return err
+		}
+	}
+	r.Attached = true
+	defer m.ScheduleReport()
+	return m.save(r)
+}
+
+// open has the servers bring the instance's volume to this node, and prepares it for the allocation.
+func (m *Manager) open(ctx context.Context, o *Owner, t *hook.Task) error {
+	resp, err := m.ask(ctx, t, nil)
 	if err != nil {
 		return err
 	}
-	if remote != nil {
-		if err := m.fetchRemote(ctx, t, remote); err != nil {
-			return err
-		}
+	r, err := m.take(o, t, resp)
+	if err != nil {
+		return err
 	}
 	if err := t.Fault("disk taken"); err != nil {
 		return err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	r := m.load(o)
-	if r.Attached {
-		return m.checkLost(r, t)
+	emptied, err := m.prepareDisks(r, t, resp, !t.Group.GetStateful().GetStickyDisk() && !o.Started)
+	if err == nil && len(emptied) > 0 {
+		_, err = m.ask(ctx, t, emptied)
 	}
-	if err := m.rekeyEntry(r.ID); err != nil {
+	if err != nil {
 		return err
 	}
-	if !t.Group.GetStateful().GetStickyDisk() && !o.Started {
-		if err := m.applyImages(r, t); err != nil {
-			return err
-		}
+	if reason := resp.GetVolume().GetState().GetInstance().GetEmptyReason(); reason != "" && !resp.GetReceives() {
+		t.Event(eventKind, "starting with empty disks: "+reason)
+		m.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", reason)
+	} else if t.Assigned.GetPreviousAlloc() != "" {
+		t.Progress(eventKind, "using volume "+resp.GetVolume().GetName())
 	}
-	m.scheduleScan()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	r.Attached = true
 	if err := m.save(r); err != nil {
 		return err
@@ -85,115 +131,65 @@ func (m *Manager) setup(ctx context.Context, t *hook.Task) error {
 	return m.checkLost(r, t)
 }
 
-// remoteDisks describes an allocation's disks that are not on this node.
-type remoteDisks struct {
-	// required is set if the disks are known to have existed, even if the servers have no record
-	// of them.
-	required bool
-	// disk is the ID of a bin entry to restore. It is the allocation's own ID if the allocation had
-	// the disks before a snapshot restore; the disks of its predecessors are then outdated.
-	disk string
+// ask calls OpenInstanceVolume until the volume is no longer being created or copied.
+func (m *Manager) ask(ctx context.Context, t *hook.Task, emptied []string) (*berthv1.OpenInstanceVolumeResponse, error) {
+	for shown := ""; ; {
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		resp, err := m.cfg.Servers.OpenInstanceVolume(call, &berthv1.OpenInstanceVolumeRequest{AllocId: t.ID, EmptiedIds: emptied})
+		if cancel(); err == nil || problem.From(err).Field != "busy" {
+			return resp, err
+		}
+		if reason := problem.From(err).Reason; reason != shown {
+			shown = reason
+			t.Progress(eventKind, reason)
+		}
+		if err := delay.Sleep(ctx, busyPause); err != nil {
+			return nil, err
+		}
+	}
 }
 
-// prepareLocal creates the allocation's persistent directory, unless its disks must be fetched from
-// another node.
-func (m *Manager) prepareLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err error) {
+// take records an allocation's volume, and moves its content into the allocation's directory.
+func (m *Manager) take(o *Owner, t *hook.Task, resp *berthv1.OpenInstanceVolumeResponse) (*record, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	r := m.load(o)
-	if !r.Attached {
-		r.RanBefore = r.RanBefore || o.Alloc.Ran() && !o.Started
-		if err := m.save(r); err != nil {
+	r, x := m.load(o), resp.GetVolume().GetState()
+	if !berthv1.ValidVolumeName(x.GetId()) {
+		return nil, problem.New(problem.Invalid, "state.id", "invalid volume ID %.80q", x.GetId())
+	}
+	data, img := m.dataDir(r.ID), image(x.GetId())
+	if r.Volume != "" && r.Volume != img.ID {
+		if err := m.volumes.Reclaim(image(r.Volume), data); err != nil {
 			return nil, err
 		}
 	}
+	if !isDir(data) {
+		_ = os.Remove(data) // a task may have put a file or a link there; otherwise Lend fails
+	}
+	r.Volume, r.Shared, r.Attached = img.ID, nil, false
+	for _, d := range x.GetInstance().GetShared() {
+		r.Shared = append(r.Shared, sharedDir{d.GetStorage(), d.GetPath(), d.GetHolder(), d.GetTask()})
+	}
+	if err := errors.Join(m.save(r), persist.MkdirAll(filepath.Dir(data), 0o755)); err != nil {
+		return nil, err
+	}
+	var err error
 	switch {
-	case t.Group.Leased() || exists(m.dataDir(r.ID)):
-	case len(m.strayDisks(r)) > 0, o.Alloc.GetIncoming() && !r.RanBefore && !o.Started: // a live migration brings the disks
-		err = m.createDataDir(r.ID)
-	case r.StartEmpty:
-		err = m.startEmpty(t, "requested with berth alloc start-empty")
-	case o.Started:
-		err = m.startEmpty(t, "the allocation's data directory was removed while it ran")
+	case t.Group.Leased():
+	case resp.GetReceives():
+		if err = m.volumes.Wrap(img, data); err == nil {
+			err = m.createDataDir(r.ID)
+		}
 	default:
-		return m.inherit(o, t)
+		err = m.volumes.Lend(img, data)
 	}
-	return nil, err
-}
-
-// inherit takes over the disks of the allocation's most recent predecessor on this node, skipping
-// predecessors that never ran. It returns a non-nil remoteDisks if the disks must be fetched.
-func (m *Manager) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
-	var lineage []string
-	for p := o; p != nil; p = m.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
-		if p != o && !p.ended() {
-			return nil, errStillRunning(p.id())
-		}
-		src, err := m.source(p.id())
-		if err == nil && src.isCurrent(lineage) {
-			return nil, m.take(src, t)
-		}
-		if err != nil && p != o && !problem.Is(err, problem.NotFound) && !problem.Is(err, problem.Denied) {
-			return nil, err
-		}
-		lineage = append(lineage, p.id())
-		r := m.load(p)
-		required := err == nil || r != nil && r.RanBefore
-		if !required && !p.ran() && p.Alloc.GetPreviousAlloc() != "" {
-			continue
-		}
-		if orphan := berthv1.NewestOrphan(m.binEntriesWithData(t.Job.GetNamespaceId()), p.Alloc, lineage); orphan != nil {
-			return nil, m.take(m.binSource(orphan.GetId()), t)
-		}
-		if required && p == o {
-			return &remoteDisks{required: true, disk: o.id()}, nil
-		}
-		if required || p.ran() {
-			return &remoteDisks{required: required}, nil
-		}
-		return nil, m.createDataDir(t.ID) // a new instance
+	if problem.Is(err, problem.NotFound) {
+		return nil, problem.New(problem.Unavailable, "", "the node does not have the data of volume %s", resp.GetVolume().GetName()).
+			WithRemedy("restore it from %s or from a backup, or run berth alloc start-empty %s", problem.Command("berth recycle list"), t.ID)
+	} else if err != nil {
+		return nil, err
 	}
-	return &remoteDisks{}, nil
-}
-
-func (m *Manager) take(src *source, t *hook.Task) error {
-	if err := persist.Move(src.data, m.dataDir(t.ID)); err != nil {
-		return err
-	}
-	t.Event(eventKind, "took over the disks of allocation "+src.ID+" on this node")
-	return nil
-}
-
-// fetchRemote copies the disks from the node that has them.
-func (m *Manager) fetchRemote(ctx context.Context, t *hook.Task, remote *remoteDisks) error {
-	stream, err := m.cfg.Fetch(ctx, t.ID, remote.disk)
-	switch {
-	case problem.Is(err, problem.NotFound) && remote.required:
-		return fmt.Errorf("the instance has disks, but no node reports them; see berth recycle list, or run berth alloc start-empty %s", t.ID)
-	case problem.Is(err, problem.NotFound):
-		return m.startEmpty(t, problem.From(err).Reason)
-	case err != nil:
-		return err
-	}
-	defer stream.Close()
-	limit := int64(min(t.Group.GetDiskMib(), 1<<40)) << 20
-	if t.Group.HasPersistentDisks() {
-		limit = 0 // no limit: VM disks are sized separately, and images and snapshots need extra space
-	}
-	part := filepath.Join(m.allocDir(t.ID), "data.part")
-	if err := receive(ctx, stream, part, limit, func(message string) { t.Progress(eventKind, message) }); err != nil {
-		return err
-	}
-	if err := t.Fault("disk fetched"); err != nil {
-		return err
-	}
-	return persist.Move(part, m.dataDir(t.ID))
-}
-
-func (m *Manager) startEmpty(t *hook.Task, reason string) error {
-	t.Event(eventKind, "starting with empty disks: "+reason)
-	m.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", reason)
-	return m.createDataDir(t.ID)
+	return r, m.writeNote(r.note(o))
 }
 
 // createDataDir creates an empty persistent directory, which tasks of any user can write to, unless
@@ -207,4 +203,71 @@ func (m *Manager) createDataDir(id string) error {
 		return err
 	}
 	return persist.Move(empty, m.dataDir(id))
+}
+
+// Recover records the data of a running allocation, in case its record is missing or outdated.
+func (m *Manager) Recover(_ context.Context, t *hook.Task) error { return m.Track(m.cfg.Owner(t.ID)) }
+
+// Track records that an allocation has persistent data. The runner calls it before and after an
+// in-place update, which may make the group persistent or ephemeral.
+func (m *Manager) Track(o *Owner) error {
+	if !o.Job.HasInstanceVolume(o.Alloc.GetGroup()) || !o.Started || o.Ended {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := m.load(o); r.Volume != "" || r.Attached {
+		return m.save(r)
+	}
+	return m.attachOwn(o, m.load(o))
+}
+
+// Teardown returns the allocation's volume to its pool, before the servers learn that it is free.
+func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
+	o := m.cfg.Owner(a.ID)
+	if o == nil || !exists(filepath.Join(m.privateDir(a.ID), recordFile)) {
+		return nil // Release follows
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := m.load(o); r != nil && r.Volume != "" {
+		return m.giveBack(o, r)
+	}
+	return nil // the runner schedules a report once the allocation has ended
+}
+
+// giveBack completes the volume of an allocation whose tasks have exited, and takes it out of the allocation's
+// directory. The caller holds m.mu.
+func (m *Manager) giveBack(o *Owner, r *record) error {
+	img, data := image(r.Volume), m.dataDir(r.ID)
+	if m.volumes.Borrower(img) == data {
+		if err := m.seal(o, r); err != nil {
+			return err
+		}
+	}
+	return m.volumes.Reclaim(img, data)
+}
+
+// Release takes an allocation's persistent data out of its directories, after which they may be removed. collected is
+// true if the servers garbage-collected the allocation. Otherwise they do not know it, and may not know its volume.
+func (m *Manager) Release(o *Owner, collected bool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.load(o)
+	if r == nil {
+		return nil
+	}
+	if !collected {
+		defer m.ScheduleReport()
+	}
+	if r.Volume != "" {
+		if err := m.giveBack(o, r); err != nil || !isDir(m.dataDir(r.ID)) && len(m.strayDisks(r)) == 0 {
+			return err
+		}
+		r.Volume, r.Shared = "", nil // the volume has lost track of these files
+	}
+	if collected {
+		r.Reason, r.Expires = cmp.Or(o.Alloc.GetDesiredReason(), "the allocation ended"), r.expiry()
+	}
+	return m.adoptAlloc(o, r, true)
 }

@@ -8,15 +8,20 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const manifestFile = ".berth-disks.json"
+const (
+	manifestFile   = ".berth-disks.json"
+	reasonRestored = "replaced by a restore"
+)
 
 // manifest lists the VM disks in a persistent directory with their images. It is stored in that
 // directory, so it moves with the data.
@@ -24,6 +29,8 @@ type manifest struct {
 	// Set identifies the directory across allocations.
 	Set   string                   `json:"set"`
 	Disks []berthv1.PersistentDisk `json:"disks"`
+	// Restore is the InstanceVolume.restore_id that has been applied.
+	Restore string `json:"restore,omitempty"`
 }
 
 // readManifest returns the manifest in the directory data. If there is no valid one, it returns an
@@ -41,7 +48,9 @@ func readManifest(data, set string) *manifest {
 	return m
 }
 
-func invalidName(d berthv1.PersistentDisk) bool { return strings.ContainsAny(d.Task+d.Name, "/\x00") }
+func invalidName(d berthv1.PersistentDisk) bool {
+	return strings.ContainsAny(d.Task+d.Name, "/\x00") || !utf8.ValidString(d.Task+d.Name) || len(d.Task)+len(d.Name) > unix.NAME_MAX
+}
 
 func (m *manifest) update(data string, disks []berthv1.PersistentDisk) error {
 	if slices.Equal(m.Disks, disks) {
@@ -51,66 +60,118 @@ func (m *manifest) update(data string, disks []berthv1.PersistentDisk) error {
 	return writeJSON(data, manifestFile, m)
 }
 
-// applyImages moves disks to the bin if the spec no longer lists them or specifies another image.
-// The driver then creates new ones. A disk that an earlier update replaced is restored when the
-// spec specifies its image again, so reverting a job also reverts its disks.
-func (m *Manager) applyImages(r *record, t *hook.Task) error {
+// prepareDisks makes the VM disks in an allocation's volume those of its spec, and applies restores. It returns the
+// IDs of the volumes in resp whose disks it has taken.
+func (m *Manager) prepareDisks(r *record, t *hook.Task, resp *berthv1.OpenInstanceVolumeResponse, followSpec bool) (emptied []string, _ error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	data := m.dataDir(r.ID)
-	contents := readManifest(data, r.ID)
+	if !isDir(data) || !followSpec && len(r.Disks) == 0 {
+		return nil, nil
+	}
+	contents := readManifest(data, r.Volume)
+	if id := resp.GetVolume().GetState().GetInstance().GetRestoreId(); id != "" && id != contents.Restore {
+		if err := r.acceptRestored(data, contents, id); err != nil {
+			return nil, err
+		}
+	}
+	if followSpec {
+		if err := m.applyImages(r, t, contents); err != nil {
+			return nil, err
+		}
+	}
+	// A restore comes first, so that no older disk takes its place.
+	for _, restoring := range []bool{true, false} {
+		for _, v := range resp.GetDisks() {
+			if d := v.GetState().GetInstance().GetDisk(); d.GetRestoring() != restoring || !restoring && (!followSpec || d.GetSet() != contents.Set) {
+				continue
+			}
+			if taken, err := m.takeDisk(r, t, v); err != nil {
+				return nil, err
+			} else if taken {
+				emptied = append(emptied, v.GetState().GetId())
+			}
+		}
+	}
+	return emptied, nil
+}
+
+// applyImages moves disks to the bin if the spec no longer lists them or specifies another image.
+// The driver then creates new ones.
+func (m *Manager) applyImages(r *record, t *hook.Task, contents *manifest) error {
+	data := m.dataDir(r.ID)
 	for _, d := range slices.Concat(contents.Disks, r.unlistedDisks(data, contents)) {
 		if slices.ContainsFunc(r.Disks, d.Satisfies) {
 			continue
 		}
-		e := r.newBinEntry("removed from the job")
+		reason := "removed from the job"
 		if slices.ContainsFunc(r.Disks, d.SameName) {
-			e.Reason = "replaced by a new image"
+			reason = "replaced by a new image"
 		}
-		e.Single, e.Set = d, contents.Set
-		if found, err := m.recycleDisk(e, data); err != nil {
+		if id, err := m.recycleDisk(r, asInstanceDisk(d, contents.Set), reason); err != nil {
 			return err
-		} else if found {
-			t.Event(eventKind, fmt.Sprintf("disk %q was %s; it is in the recycle bin as %s", d.Name, e.Reason, e.ID))
+		} else if id != "" {
+			t.Event(eventKind, fmt.Sprintf("disk %q was %s; it is in the recycle bin as %s", d.Name, reason, id))
 		}
 		if err := t.Fault("disk replaced"); err != nil {
 			return err
 		}
 	}
-	if err := contents.update(data, r.Disks); err != nil {
-		return err
-	}
-	for _, e := range m.entries() {
-		dir := persist.DiskDir(data, e.Single.Task)
-		wanted := e.Set == contents.Set && e.proto().BelongsTo(t.Assigned) && slices.ContainsFunc(r.Disks, e.Single.Satisfies)
-		if !wanted || m.binSource(e.ID) == nil || !isDir(dir) || persist.HasDisk(dir, e.Single.Name) {
-			continue
-		}
-		if err := m.returnDisk(m.binData(e.ID), dir, e.Single.Name); err != nil {
-			return err
-		}
-		t.Event(eventKind, fmt.Sprintf("disk %q was restored from the recycle bin", e.Single.Name))
-	}
-	return nil
+	return contents.update(data, r.Disks)
 }
 
-// recycleDisk moves the disk e.Single from a persistent directory to the bin, if it exists.
-func (m *Manager) recycleDisk(e *record, data string) (found bool, err error) {
-	dir := persist.DiskDir(data, e.Single.Task)
-	if !isDir(data) || !isDir(dir) || !persist.HasDisk(dir, e.Single.Name) {
-		return false, nil
+// recycleDisk moves a disk from an allocation's volume to a new one in the bin, whose ID it returns. The ID is
+// empty if there is no such disk.
+func (m *Manager) recycleDisk(r *record, d *berthv1.InstanceDisk, reason string) (id string, _ error) {
+	dir := persist.DiskDir(m.dataDir(r.ID), d.GetTask())
+	if !isDir(dir) || !persist.HasDisk(dir, d.GetName()) {
+		return "", nil
 	}
-	detached, err := persist.Detach(dir, e.Single.Name)
+	detached, err := persist.Detach(dir, d.GetName())
 	if err != nil {
-		return true, err
+		return "", err
 	}
-	return true, m.put(e, detached)
+	n := r.recycledNote(reason)
+	n.Instance.Disk = d
+	return n.GetId(), m.recycle(n, detached)
 }
 
-// returnDisk moves a single disk from a bin or staging directory into a task's disk directory.
-func (m *Manager) returnDisk(from, to, name string) error {
-	if err := persist.LinkDisk(from, to, name); err != nil {
-		return err
+// takeDisk moves the disk of a volume in the bin into an allocation's volume, if it is being restored. It also does
+// that if the spec has its image again, so reverting a job reverts its disks. It reports whether v is empty.
+func (m *Manager) takeDisk(r *record, t *hook.Task, v *berthv1.Volume) (emptied bool, _ error) {
+	d, id := v.GetState().GetInstance().GetDisk(), v.GetState().GetId()
+	disk := berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetName(), Image: d.GetImage(), Checksum: d.GetChecksum()}
+	if invalidName(disk) || !berthv1.ValidVolumeName(id) {
+		return false, problem.New(problem.Invalid, "", "invalid disk name %q", d.GetName())
 	}
-	return persist.Delete(m.cfg.Log, from, persist.Requested("a restore, which linked the disk into "+to))
+	from, to := m.volumes.Path(image(id)), persist.DiskDir(m.dataDir(r.ID), disk.Task)
+	switch {
+	case !exists(from): // an earlier attempt has taken it, or it is lost
+		return persist.HasDisk(to, disk.Name), nil
+	case exists(to) && !isDir(to):
+		return false, nil
+	case sameDisk(from, to, disk.Name): // an earlier attempt has linked it
+	case !d.GetRestoring() && (!slices.ContainsFunc(r.Disks, disk.Satisfies) || !isDir(to) || persist.HasDisk(to, disk.Name)):
+		return false, nil
+	default:
+		if _, err := m.recycleDisk(r, &berthv1.InstanceDisk{Task: disk.Task, Name: disk.Name}, reasonRestored); err != nil {
+			return false, err
+		}
+		if err := persist.LinkDisk(from, to, disk.Name); err != nil {
+			return false, err
+		}
+	}
+	t.Event(eventKind, fmt.Sprintf("disk %q was restored from the recycle bin", disk.Name))
+	return true, persist.Delete(m.cfg.Log, from, persist.Requested("a restore, which linked the disk into "+to))
+}
+
+// sameDisk reports whether two directories have links to one disk.
+func sameDisk(a, b, disk string) bool {
+	return slices.ContainsFunc([]string{disk + ".qcow2", disk + ".raw"}, func(file string) bool {
+		x, errA := os.Lstat(filepath.Join(a, file))
+		y, errB := os.Lstat(filepath.Join(b, file))
+		return errA == nil && errB == nil && os.SameFile(x, y)
+	})
 }
 
 // collectReplaced moves the disks that a driver has replaced, as in a restore from a backup, to the bin.
@@ -123,9 +184,12 @@ func (m *Manager) collectReplaced(r *record) error {
 	}
 	for task, dir := range dirs {
 		for preserved, name := range persist.Preserved(dir) {
-			e := r.newBinEntry(reasonRestored)
-			e.Single = berthv1.PersistentDisk{Task: task, Name: name}
-			if err := m.put(e, preserved); err != nil {
+			if invalidName(berthv1.PersistentDisk{Task: task, Name: name}) || !isDir(filepath.Dir(preserved)) {
+				continue
+			}
+			n := r.recycledNote(reasonRestored)
+			n.Instance.Disk = &berthv1.InstanceDisk{Task: task, Name: name}
+			if err := m.recycle(n, preserved); err != nil {
 				return err
 			}
 		}

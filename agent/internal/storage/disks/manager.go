@@ -1,30 +1,27 @@
-// Package disks manages the persistent data of a node's allocations: sticky disks and the disks of
-// service VMs. Its hook transfers the data from one allocation of an instance to the next. The
-// data of a deleted allocation moves to the recycle bin. See docs/workloads/disks.md.
+// Package disks gives allocations the volumes of their instances, which hold sticky disks and the disks of service
+// VMs (docs/adr/0093). The servers decide which volume an allocation gets, and they move, recycle and destroy volumes.
+// The hook moves the volume's content into the allocation's directory while it runs, and replaces single VM disks.
 //
 // Paths, relative to the agent's data directory:
 //
-//	allocs/<id>/shared/data    the allocation's persistent directory
-//	allocs/<id>/data.part      a copy in progress
-//	allocs/<id>/data.restore   data from the bin, swapped in once the allocation has terminated
+//	allocs/<id>/shared/data    the content of the allocation's volume
 //	private/<id>/disks.json    the allocation's record
-//	recycle/<id>/data          data in the bin, next to its record
 //
-// Data moves by rename, so after a crash it is complete in exactly one place. Only
-// persist.Delete deletes it.
+// Each volume has a note next to its content, from which the servers can record it again.
 package disks
 
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"sync"
-	"time"
+	"sync/atomic"
 
+	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/agent/internal/storage/directory"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -33,17 +30,20 @@ type Owner struct {
 	Alloc *berthv1.Alloc
 	// Job is nil if the agent's store was lost.
 	Job *berthv1.Job
-	// Started is true once this agent has started one of the allocation's tasks.
-	Started bool
-	// Ended is when the allocation's last task exited; zero until then.
-	Ended time.Time
+	// Started is true once this agent has started one of the allocation's tasks. Ended is true once all have exited.
+	Started, Ended bool
 	// MovedTo is the target of a completed live migration.
 	MovedTo string
 }
 
-func (o *Owner) id() string  { return o.Alloc.GetId() }
-func (o *Owner) ended() bool { return !o.Ended.IsZero() }
-func (o *Owner) ran() bool   { return o.Started || o.Alloc.Ran() }
+func (o *Owner) id() string { return o.Alloc.GetId() }
+func (o *Owner) ran() bool  { return o.Started || o.Alloc.Ran() }
+
+// Servers is the part of the agent's session that the Manager uses. It fills in the ID of the node.
+type Servers interface {
+	OpenInstanceVolume(context.Context, *berthv1.OpenInstanceVolumeRequest) (*berthv1.OpenInstanceVolumeResponse, error)
+	ReportInstanceVolumes(context.Context, *berthv1.ReportInstanceVolumesRequest) (*berthv1.ReportInstanceVolumesResponse, error)
+}
 
 // Config holds the dependencies of a Manager.
 type Config struct {
@@ -54,37 +54,33 @@ type Config struct {
 	Log     *slog.Logger
 	// Owner returns an allocation of this node, or nil.
 	Owner func(id string) *Owner
-	// Fetch streams disks from another node as a tar archive. If disk is empty, it fetches the
-	// disks of the allocation's predecessor, and otherwise the retained disk with that ID. If disk
-	// is the allocation's own ID, it fetches the orphaned bin entry that holds the instance's
-	// latest data. A NotFound error permits a start with empty disks.
-	Fetch func(ctx context.Context, alloc, disk string) (io.ReadCloser, error)
-	// Report receives the node's retained disks whenever they change.
-	Report func([]*berthv1.RetainedDisk)
+	// Servers is used only by Setup and Run.
+	Servers Servers
 }
 
-// Manager manages the persistent data on one node. It implements hook.Hook.
+// Manager manages the persistent data of one node's allocations. It implements hook.Hook.
 type Manager struct {
-	cfg  Config
-	wake chan struct{}
-	// mu serializes changes to records and renames. It is not held during copies, deletions or
-	// calls to shared storage.
+	cfg     Config
+	volumes *directory.Backend
+	wake    chan struct{}
+	// unreported is set while the servers may lack the record of a volume.
+	unreported atomic.Bool
+	// checking is set while a report reads shared storage.
+	checking atomic.Bool
+	// mu serializes changes to records and notes. It is not held during calls to the servers or to shared storage.
 	mu sync.Mutex
-	// purging and restoring are semaphores that allow one purge and one restore at a time.
-	purging, restoring chan struct{}
 }
 
 // New returns a Manager. It starts nothing.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, wake: make(chan struct{}, 1), purging: make(chan struct{}, 1), restoring: make(chan struct{}, 1)}
+	return &Manager{cfg: cfg, volumes: directory.New(cfg.Dir, cfg.Log), wake: make(chan struct{}, 1)}
 }
 
 func (m *Manager) allocDir(id string) string   { return filepath.Join(m.cfg.Dir, "allocs", id) }
 func (m *Manager) dataDir(id string) string    { return filepath.Join(m.allocDir(id), "shared", "data") }
-func (m *Manager) restoreDir(id string) string { return filepath.Join(m.allocDir(id), "data.restore") }
 func (m *Manager) privateDir(id string) string { return filepath.Join(m.cfg.Dir, "private", id) }
-func (m *Manager) binDir(id string) string     { return filepath.Join(m.cfg.Dir, "recycle", id) }
-func (m *Manager) binData(id string) string    { return filepath.Join(m.binDir(id), "data") }
+
+func image(id string) storage.Image { return storage.Image{ID: id, Label: "volume " + id} }
 
 // exists reports whether path may exist. An I/O error must not be mistaken for absence.
 func exists(path string) bool {

@@ -1,7 +1,6 @@
 package disks
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -20,44 +17,32 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Retain moves a persistent directory that was unpacked from a backup into the bin. d names its
-// instance and the reason. data must be on the file system of the agent's data directory.
-func (m *Manager) Retain(d *berthv1.RetainedDisk, data string) (*berthv1.RetainedDisk, error) {
-	owner := &record{Namespace: d.GetNamespace(), Job: d.GetJob(), Group: d.GetGroup(), Index: d.GetIndex(), Created: time.Now()}
-	e := owner.newBinEntry(d.GetReason())
-	if err := os.Chmod(data, 0o777); err != nil { // as in createDataDir
-		return nil, err
+// acceptRestored makes the disks in a restored volume those of the allocation's spec, whatever their images.
+func (r *record) acceptRestored(data string, contents *manifest, restoreID string) error {
+	if err := r.adoptRenamedTask(data); err != nil {
+		return err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return e.proto(), m.put(e, data)
+	contents.Disks, contents.Restore = r.withUnplugged(contents), restoreID
+	return writeJSON(data, manifestFile, contents)
 }
 
-// takeRestored gives an allocation the bin entry that its job version restores, if there is one.
-// The disks of its predecessors stay where they are, and expire like other unused disks.
-func (m *Manager) takeRestored(ctx context.Context, o *Owner, t *hook.Task) error {
-	restore := t.Job.GetRestore()
-	if !restore.AppliesTo(o.Alloc) || o.ran() || exists(m.dataDir(t.ID)) {
-		return nil
+// StartEmpty lets an allocation create the disks again whose files were lost. It returns NotFound if the allocation
+// has no volume on this node, in which case the servers must give it one.
+func (m *Manager) StartEmpty(alloc string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var r *record
+	if o := m.cfg.Owner(alloc); o != nil {
+		r = m.load(o)
 	}
-	done := false
-	err := m.withRecord(t.ID, func(r *record) error {
-		src := m.binSource(restore.GetDiskId())
-		if done = r.StartEmpty || src != nil; src == nil || r.StartEmpty {
-			return m.save(r)
-		}
-		return errors.Join(m.save(r), persist.Move(src.data, m.dataDir(t.ID)))
-	})
-	if err == nil && !done {
-		err = m.fetchRemote(ctx, t, &remoteDisks{required: true, disk: restore.GetDiskId()})
+	switch {
+	case r == nil || !isDir(m.dataDir(r.ID)) && len(m.strayDisks(r)) == 0:
+		return problem.New(problem.NotFound, "alloc_id", "the node has no persistent disks of allocation %s", alloc)
+	case len(m.lostDisks(r)) == 0:
+		return problem.New(problem.Conflict, "alloc_id", "allocation %s already has its disks", r.ID)
 	}
-	if err != nil {
-		return fmt.Errorf("restoring %s from the recycle bin: %w", restore.GetDiskId(), err)
-	}
-	if exists(m.dataDir(t.ID)) {
-		t.Event(eventKind, "starting with the restored disks "+restore.GetDiskId())
-	}
-	return nil
+	r.Recreate = true
+	return m.save(r)
 }
 
 // localDisks returns the disks that the allocation keeps in its persistent directory.
@@ -74,24 +59,6 @@ func (r *record) renamedTask(data string) (from, to string) {
 		return "", ""
 	}
 	return have[0], disks[0].Task
-}
-
-// checkUsable refuses to restore a persistent directory in which the allocation would find none of
-// its disks.
-func (r *record) checkUsable(data string) error {
-	renamed, _ := r.renamedTask(data)
-	var names []string
-	for _, d := range r.localDisks() {
-		if persist.HasDisk(persist.DiskDir(data, d.Task), d.Name) || renamed != "" && persist.HasDisk(persist.DiskDir(data, renamed), d.Name) {
-			return nil
-		}
-		names = append(names, d.Task+"/"+d.Name)
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	return problem.New(problem.Conflict, "disk_id", "the entry has none of the instance's disks: %s", strings.Join(names, ", ")).
-		WithRemedy("give the job's tasks and disks the names that they had, or choose another entry")
 }
 
 // adoptRenamedTask gives the disks in data to the allocation's VM task, if that has another name. It

@@ -1,11 +1,9 @@
 package disks
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/testkit/powercut"
@@ -13,55 +11,53 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// retain puts a persistent directory with one disk into the bin.
-func (f *fixture) retain(task, disk string) *berthv1.RetainedDisk {
-	data := filepath.Join(f.cfg.Dir, "unpacked")
-	dir := persist.DiskDir(data, task)
-	f.must(errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, disk+".qcow2"), []byte("restored"), 0o600)))
-	d, err := f.Retain(&berthv1.RetainedDisk{Job: "vm", Group: "g"}, data)
-	f.must(err)
-	return d
-}
-
-func TestOnlyTheFirstAllocationTakesRestoredDisks(t *testing.T) {
-	f := newFixture(t)
-	f.released()
-	restore := &berthv1.DiskRestore{DiskId: f.retain("t", "root").GetId(), Group: "g", ReplacedAllocs: []string{"old"}}
-	first := f.assign("first", "old", "image")
-	first.Job.Restore = restore
-	if f.start(first, "disk taken") == nil {
-		t.Fatal("no crash")
-	}
-	f.must(f.start(first, ""))
-	if got, bin := content(f.dataDir("first"), "root.qcow2"), f.retained(nil); got != "restored" || len(bin) != 1 || bin[0].GetId() != "old" {
-		t.Errorf("disk %q, bin %v", got, bin)
-	}
-	first.Started, first.Ended = true, time.Now()
-	second := f.assign("second", "first", "image")
-	second.Job.Restore = restore
-	f.must(f.start(second, ""))
-	if got := content(f.dataDir("second"), "root.qcow2"); got != "restored" {
-		t.Errorf("the successor's disk has %q", got)
-	}
-}
-
-func TestRestoreIntoARenamedTask(t *testing.T) {
-	f := newFixture(t)
-	o := f.released()
-	if err := f.restore(t.Context(), o.id(), f.retain("t", "unrelated"), true); !problem.Is(err, problem.Conflict) {
-		t.Errorf("restoring an entry without the instance's disks: %v", err)
-	}
-	f.must(f.restore(t.Context(), o.id(), f.retain("former", "root"), true))
-	f.must(f.start(f.assign("new", "old", "first"), ""))
-	if got := content(f.dataDir("new"), "root.qcow2"); got != "restored" {
-		t.Errorf("the disk has %q", got)
+func TestRestoredDisksOutliveTheirFirstAllocation(t *testing.T) {
+	for _, task := range []string{"t", "former"} {
+		f := newFixture(t)
+		f.released()
+		data := filepath.Join(f.cfg.Dir, "unpacked")
+		f.write(filepath.Join(persist.DiskDir(data, task), "root.qcow2"), "restored")
+		f.must(writeJSON(data, manifestFile, &manifest{Disks: []berthv1.PersistentDisk{{Task: task, Name: "root", Image: "another"}}}))
+		id, err := f.Retain(&berthv1.RetainedDisk{Job: "vm", Group: "g"}, data)
+		f.must(err)
+		f.list()
+		f.current = &berthv1.VolumeState{Id: id, Instance: &berthv1.InstanceVolume{RestoreId: "restore"}}
+		first := f.assign("first", "old", "image")
+		if f.start(first, "disk taken") == nil {
+			t.Fatal("no crash")
+		}
+		f.must(f.start(first, ""))
+		if got, old := content(f.dataDir("first"), "root.qcow2"), content(f.volumes.Path(image("old")), "root.qcow2"); got != "restored" || old != "marker" {
+			t.Errorf("from task %s: the disk has %q, and the replaced one %q", task, got, old)
+		}
+		f.end(first)
+		second := f.assign("second", "first", "image")
+		f.must(f.start(second, ""))
+		if got := content(f.dataDir("second"), "root.qcow2"); got != "restored" {
+			t.Errorf("from task %s: the successor's disk has %q", task, got)
+		}
+		f.end(second)
+		f.must(f.start(f.assign("third", "second", "new image"), ""))
+		if bin := f.singles(); len(bin) != 1 || content(f.dataDir("third"), "root.qcow2") != "" {
+			t.Errorf("from task %s: a new image did not replace the restored disk: %v", task, bin)
+		}
 	}
 }
 
 func TestLostDiskWaitsForAnOperator(t *testing.T) {
 	f := newFixture(t)
 	o := f.assign("a", "", "first")
+	if err := f.start(o, ""); !problem.Is(err, problem.Unavailable) || exists(f.dataDir("a")) {
+		t.Fatalf("starting without the volume's data: %v", err)
+	}
+	if err := f.StartEmpty("a"); !problem.Is(err, problem.NotFound) {
+		t.Errorf("only the servers can replace a volume, but got %v", err)
+	}
+	f.must(f.volumes.Import(image("old"), t.TempDir()))
 	f.must(f.start(o, ""))
+	if err := f.StartEmpty("a"); !problem.Is(err, problem.Conflict) {
+		t.Errorf("no disk is lost, but got %v", err)
+	}
 	dir := persist.DiskDir(f.dataDir("a"), "t")
 	f.must(os.Mkdir(dir, 0o700))
 	for range 2 { // the permission applies to one start
@@ -69,7 +65,7 @@ func TestLostDiskWaitsForAnOperator(t *testing.T) {
 		if f.start(o, "") == nil {
 			t.Fatal("the allocation started without its disk")
 		}
-		f.must(f.Serve(t.Context(), "", &berthv1.RecycleOrder{AllocId: "a", StartEmpty: true}))
+		f.must(f.StartEmpty("a"))
 		f.must(f.start(o, ""))
 	}
 }
@@ -79,19 +75,26 @@ func TestRecordsSurviveAPowerCut(t *testing.T) {
 	if disk == nil {
 		return
 	}
-	f := newFixture(t)
-	f.cfg.Dir = disk.Dir
+	f := newFixtureIn(t, disk.Dir)
 	o := f.released()
 	disk.Sync()
 	f.must(f.Release(o, true))
 	clear(f.owners)
 	disk.Cut()
-	if bin := f.retained(nil); len(bin) != 1 || bin[0].GetJob() != "vm" || content(f.binData("old"), "root.qcow2") != "marker" {
-		t.Errorf("the bin is %v", bin)
+	if all := f.list(); len(all) != 1 || all[0].GetInstance().GetJob() != "vm" || content(f.volumes.Path(image("old")), "root.qcow2") != "marker" {
+		t.Errorf("the volumes are %v", all)
 	}
-	f.must(f.discard("old"))
+	next := f.assign("new", "old", "first")
+	disk.Sync()
+	f.must(f.start(next, ""))
 	disk.Cut()
-	if bin := f.retained(nil); len(bin) != 0 {
-		t.Errorf("a deleted entry is back: %v", bin)
+	if f.volumes.Borrower(image("old")) != f.dataDir("new") || f.load(next).Volume != "old" {
+		t.Errorf("the loan was lost: %v", f.load(next))
+	}
+	f.end(next)
+	f.must(f.volumes.Destroy(t.Context(), image("old")))
+	disk.Cut()
+	if all := f.list(); len(all) != 0 {
+		t.Errorf("a deleted volume is back: %v", all)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/jsonfile"
@@ -21,7 +20,8 @@ func (m *Manager) strayDisks(r *record) map[string]string {
 	tasks := filepath.Join(m.allocDir(r.ID), "tasks")
 	for _, task := range subdirs(tasks) {
 		dir := persist.TaskDiskDir(filepath.Join(tasks, task))
-		if !isDir(dir) {
+		isVM := r.Job == "" || slices.ContainsFunc(r.Disks, func(d berthv1.PersistentDisk) bool { return d.Task == task }) // other tasks write there
+		if !isVM || !isDir(dir) {
 			continue
 		}
 		files, err := os.ReadDir(dir)
@@ -35,41 +35,47 @@ func (m *Manager) strayDisks(r *record) map[string]string {
 }
 
 // seal makes the persistent directory of a terminated allocation self-contained, so that it can be
-// transferred. It is idempotent. The caller holds m.mu.
-func (m *Manager) seal(r *record, ran bool) error {
+// used by another. It is idempotent. The caller holds m.mu.
+func (m *Manager) seal(o *Owner, r *record) error {
 	data := m.dataDir(r.ID)
 	for task, dir := range m.strayDisks(r) {
 		if err := m.adoptStray(r, task, dir); err != nil {
 			return err
 		}
 	}
-	if err := m.applyRestore(r); err != nil {
-		return err
+	// A full filesystem must not keep the allocation from ending. Without these steps, no disk is replaced or lost.
+	err := errors.Join(m.collectReplaced(r), m.writeNote(r.note(o)))
+	if contents := readManifest(data, r.Volume); len(r.Disks) > 0 && (o.ran() || len(contents.Disks) == 0) {
+		err = errors.Join(err, contents.update(data, r.withUnplugged(contents))) // in-place updates may have added disks
 	}
-	contents := readManifest(data, r.ID)
-	if len(r.Disks) == 0 || !isDir(data) || !ran && r.RestoreID == "" && len(contents.Disks) > 0 {
-		return nil
+	if err != nil {
+		m.cfg.Log.Warn("cannot update the description of an instance's disks", "alloc", r.ID, "error", err)
 	}
-	// In-place updates may have added disks. Unplugged disks stay in the manifest.
+	return nil
+}
+
+// withUnplugged returns the disks of the allocation's spec, followed by the others in a manifest.
+func (r *record) withUnplugged(contents *manifest) []berthv1.PersistentDisk {
 	unplugged := slices.DeleteFunc(slices.Clone(contents.Disks), func(d berthv1.PersistentDisk) bool { return slices.ContainsFunc(r.Disks, d.SameName) })
-	return contents.update(data, slices.Concat(r.Disks, unplugged))
+	return slices.Concat(r.Disks, unplugged)
 }
 
 // adoptStray moves a task's stray disks into the persistent directory. If the persistent directory
 // already has disks for the task, those are the ones in use, and the stray disks go to the bin.
 func (m *Manager) adoptStray(r *record, task, dir string) error {
-	if err := m.createDataDir(r.ID); err != nil {
-		return err
-	}
 	if to := persist.DiskDir(m.dataDir(r.ID), task); isDir(m.dataDir(r.ID)) && !exists(to) {
 		return persist.Move(dir, to)
 	}
-	e := r.newBinEntry("replaced when the group became sticky")
-	e.Expires = time.Time{}
-	if err := errors.Join(e.write(m.binDir(e.ID)), os.Mkdir(m.binData(e.ID), 0o755)); err != nil {
+	n := r.recycledNote("replaced when the group became sticky")
+	n.ExpireTime = nil
+	empty, err := os.MkdirTemp(m.allocDir(r.ID), "stray-")
+	if err == nil {
+		err = errors.Join(os.Chmod(empty, 0o777), m.recycle(n, empty)) // as in createDataDir
+	}
+	if err != nil {
 		return err
 	}
-	return persist.Move(dir, persist.DiskDir(m.binData(e.ID), task))
+	return persist.Move(dir, persist.DiskDir(m.volumes.Path(image(n.GetId())), task))
 }
 
 // writeJSON atomically writes a file in a directory that tasks can write to, without following

@@ -49,6 +49,11 @@ func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.
 		})
 	case berthv1.VolumeOrder_inspect:
 		err = m.do(query, v.key, func() error { return cmp.Or(b.Find(v.image), m.checkUnattached(v)) })
+		if v.state.GetInstance() != nil && err == nil {
+			return &berthv1.VolumeResult{Disks: vmDisksIn(b.Path(v.image))}, nil
+		}
+	case berthv1.VolumeOrder_destroy_shared:
+		err = m.do(ctx, v.key, func() error { return m.destroyShared(v.state.GetInstance().GetShared()) })
 	case berthv1.VolumeOrder_destroy:
 		err = m.do(ctx, v.key, func() error { return m.destroy(ctx, v) })
 	case berthv1.VolumeOrder_backup:
@@ -70,7 +75,7 @@ func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.
 // linked returns err, and if that is nil, brings a directory's link up to date. Only operators use the link, so
 // that cannot fail an order.
 func (m *Manager) linked(v *volume, err error) error {
-	if err != nil {
+	if err != nil || v.state.GetInstance() != nil { // the content of such a volume has no fixed place
 		return err
 	}
 	update := m.directories().Link
@@ -86,7 +91,7 @@ func (m *Manager) linked(v *volume, err error) error {
 // checkUnattached refuses a directory that a task has open.
 func (m *Manager) checkUnattached(v *volume) error {
 	a, err := m.load(v.key)
-	if a != nil {
+	if a != nil || v.state.GetInstance() == nil && m.directories().Borrower(v.image) != "" {
 		return problem.New(problem.Conflict, "adopt", "a workload on node %s still has the data open", m.cfg.NodeName).WithRemedy("stop it, and try again")
 	}
 	return err

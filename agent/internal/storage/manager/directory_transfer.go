@@ -20,6 +20,9 @@ import (
 const archiveBytes = math.MaxInt64
 
 func (m *Manager) sendDirectory(ctx context.Context, v *volume, stream Stream) error {
+	if err := m.directories().CheckNotLent(v.image); err != nil {
+		return err
+	}
 	return m.readDetached(ctx, v, func(a *attachment) error {
 		if mounts, err := storage.Mounts(a.Device.Path); err != nil {
 			return err
@@ -39,7 +42,7 @@ func (a *attachment) pack(ctx context.Context, w io.Writer) error {
 	if err := a.stack().Mount(ctx); err != nil {
 		return err
 	}
-	return tree.Pack(ctx, a.stack().Mountpoint(), w)
+	return tree.Pack(ctx, a.stack().Mountpoint(), w, a.volume.state.GetInstance() != nil)
 }
 
 // receiveDirectory creates a directory from a transfer. The caller holds the volume's lock.

@@ -16,11 +16,16 @@ func tarCommand(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, "tar", append([]string{"--file=-", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=user.*"}, args...)...)
 }
 
-// Pack writes a tar archive of a Confined mount. It fails if a file changes meanwhile.
-func Pack(ctx context.Context, dir string, w io.Writer) error {
+// Pack writes a tar archive of a Confined mount. It fails if a file changes meanwhile, unless linked is set. tar takes
+// it for a change if a file gains or loses a link elsewhere, as the base image of a VM's disk does.
+func Pack(ctx context.Context, dir string, w io.Writer, linked bool) error {
 	cmd := tarCommand(ctx, "--create", "--sparse", "--sort=name", "-C", dir, ".")
 	cmd.Stdout = w
-	return storage.Wait(ctx, cmd)
+	const filesChanged = 1 // every other failure has the status 2
+	if err := storage.Wait(ctx, cmd); !linked || storage.ExitCode(err) != filesChanged {
+		return err
+	}
+	return nil
 }
 
 // Unpack extracts the result of Pack into an empty Confined mount, and syncs it. It reads r to its end.

@@ -29,16 +29,22 @@ const (
 // stNoSymfollow is MS_NOSYMFOLLOW in the result of statfs.
 const stNoSymfollow = 0x2000
 
-// Bind mounts a directory without devices and setuid programs. It creates the mount point.
+// Bind mounts a directory without devices and setuid programs. It creates the mount point. It refuses a symbolic link,
+// with which a task may have replaced the directory.
 func Bind(dir, target string, flags uintptr) error {
 	if err := os.MkdirAll(target, 0o700); err != nil {
 		return err
 	}
-	if err := unix.Mount(dir, target, "", unix.MS_BIND, ""); err != nil {
+	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err == nil {
+		defer unix.Close(fd)
+		err = unix.Mount(fmt.Sprintf("/proc/self/fd/%d", fd), target, "", unix.MS_BIND, "")
+	}
+	if err != nil {
 		return fmt.Errorf("binding the volume's directory: %w", err)
 	}
 	var st unix.Statfs_t
-	err := unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NODEV|unix.MS_NOSUID|flags, "")
+	err = unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NODEV|unix.MS_NOSUID|flags, "")
 	if err == nil {
 		err = unix.Statfs(target, &st)
 	}

@@ -47,3 +47,22 @@ func TestCopyOfAChangingTree(t *testing.T) {
 		t.Errorf("%s is still mounted", left[0].Mountpoint)
 	}
 }
+
+func TestBindRefusesASymbolicLink(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("needs root: mounts")
+	}
+	dir, run := t.TempDir(), t.TempDir()
+	if err := os.Symlink(dir, run+"/link"); err != nil {
+		t.Fatal(err)
+	}
+	for source, binds := range map[string]bool{dir: true, run + "/link": false} {
+		err := Bind(source, run+"/target", ReadOnly)
+		if mounts, _ := storage.Mounts(run); (err == nil) != binds || (len(mounts) == 1) != binds {
+			t.Errorf("%s: %d mounts: %v", source, len(mounts), err)
+		}
+		if err := Unbind(run + "/target"); err != nil {
+			t.Fatal(err)
+		}
+	}
+}

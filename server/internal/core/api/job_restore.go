@@ -22,7 +22,7 @@ func (s jobService) withRestore(ctx context.Context, sub *feature.Submission, di
 	}
 	g := job.GroupNamed(d.GetGroup())
 	switch {
-	case d.GetNamespace() != job.GetNamespace() || d.GetJob() != job.GetName() || d.GetDisk() != "" || view.Alloc(d.GetId()) != nil:
+	case d.GetNamespace() != job.GetNamespace() || d.GetJob() != job.GetName() || d.GetDisk() != "" || view.Alloc(d.GetAllocId()) != nil:
 		return registration{}, storage.ErrNoRetainedDisk(diskID)
 	case !job.KeepsLocalDisks(d.GetGroup()) || int(d.GetIndex()) >= scheduler.GroupSize(job, g):
 		return registration{}, problem.New(problem.Invalid, "restore_disk_id", "the job has no instance %s with persistent disks on its node", d.Instance())

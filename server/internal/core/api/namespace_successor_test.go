@@ -166,44 +166,53 @@ func TestPolicyReadmitsNoOIDCGroup(t *testing.T) {
 }
 
 func TestSuccessorInheritsNoRecycledDisks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newSuccession(t)
-		node, old, own := &berthv1.Node{Id: "node-1", Name: "n1"}, fullID("dddd0001"), fullID("dddd0002")
-		var disks []*berthv1.RetainedDisk
-		retain := func(id string) {
-			disks = append(disks, &berthv1.RetainedDisk{Id: id, Namespace: "interns", Job: "db", Group: "g", CreateTime: timestamppb.Now()})
-			c.update(func(tx *state.Tx) {
-				tx.PutNode(&berthv1.Node{Id: node.GetId(), Name: node.GetName(), RetainedDisks: disks})
-			})
-		}
-		retain(old)
-		if got := c.recreate(c.admin); !strings.HasPrefix(got, "disk db.g[0]: kept on node n1") {
-			t.Errorf("got %s", got)
-		}
-		retain(own)
-		for _, tenant := range []string{c.token("operator:interns"), c.token("operator:interns*")} {
-			if list := c.rest(tenant, "GET", "/v1/recycle?namespace=interns", "").body; strings.Contains(list, old) || !strings.Contains(list, own) {
-				t.Errorf("the tenant lists %s", list)
+	for _, oldAgent := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			c, old, own := newSuccession(t), fullID("dddd0001"), fullID("dddd0002")
+			var disks []*berthv1.RetainedDisk
+			retain := func(id string) {
+				c.update(func(tx *state.Tx) {
+					if oldAgent {
+						disks = append(disks, &berthv1.RetainedDisk{Id: id, Namespace: "interns", Job: "db", Group: "g", CreateTime: timestamppb.Now()})
+					} else {
+						tx.PutVolume(instanceVolume("interns", id))
+					}
+					tx.PutNode(&berthv1.Node{Id: "node-1", Name: "n1", Status: berthv1.Node_down, RetainedDisks: disks})
+				})
 			}
-			c.rest(tenant, "DELETE", "/v1/recycle/"+old, "").want(t, 404)
-			c.rest(tenant, "POST", "/v1/recycle/"+old+"/restore", "{}").want(t, 404)
-		}
-		c.rest(c.admin, "GET", "/v1/recycle?namespace=interns", "").contains(t, 200, old)
-		c.rest(c.admin, "POST", "/v1/recycle/"+old+"/restore", "{}").contains(t, 409, "berth recycle restore -to ALLOC")
+			retain(old)
+			if got := c.recreate(c.admin); !strings.HasPrefix(got, "disk db.g[0]: kept on node n1") {
+				t.Errorf("old agent %t: got %s", oldAgent, got)
+			}
+			retain(own)
+			for _, tenant := range []string{c.token("operator:interns"), c.token("operator:interns*")} {
+				if list := c.rest(tenant, "GET", "/v1/recycle?namespace=interns", "").body; strings.Contains(list, old) || !strings.Contains(list, own) {
+					t.Errorf("old agent %t: the tenant lists %s", oldAgent, list)
+				}
+				c.rest(tenant, "DELETE", "/v1/recycle/"+old, "").want(t, 404)
+				c.rest(tenant, "POST", "/v1/recycle/"+old+"/restore", "{}").want(t, 404)
+			}
+			c.rest(c.admin, "GET", "/v1/recycle?namespace=interns", "").contains(t, 200, old)
+			remedy := map[bool]string{false: "berth recycle restore -to ALLOC", true: "upgrade that agent"}[oldAgent]
+			c.rest(c.admin, "POST", "/v1/recycle/"+old+"/restore", "{}").contains(t, 409, remedy)
 
-		view := c.leader.store.View()
-		if d := lineage.Retained(view)[0]; !lineage.Restorable(d, "interns") || lineage.Restorable(d, "shop") {
-			t.Errorf("only the successor may receive %v", d)
-		}
-		job := &berthv1.Job{Namespace: "interns", Name: "db"}
-		if got := lineage.RetainedOf(view, job); len(got) != 1 || got[0].GetId() != own {
-			t.Errorf("discarding the job would delete %v", got)
-		}
-		job.SubmitTime = timestamppb.New(time.Now().Add(time.Second))
-		if got := lineage.RetainedOf(view, job); len(got) > 0 {
-			t.Errorf("discarding a later job of the same name would delete %v", got)
-		}
-	})
+			view := c.leader.store.View()
+			all := lineage.Retained(view)
+			d := all[slices.IndexFunc(all, func(d *berthv1.RetainedDisk) bool { return d.GetId() == old })]
+			if !lineage.Restorable(d, "interns") || lineage.Restorable(d, "shop") {
+				t.Errorf("only the successor may receive %v", d)
+			}
+			if oldAgent {
+				return
+			}
+			if d.GetReason() != "namespace interns was deleted" || time.Until(d.GetExpireTime().AsTime()) < berthv1.DefaultDiskRetention-time.Minute {
+				t.Errorf("the disks of the deleted namespace are %v", d)
+			}
+			if got := lineage.OwnVolumes(view, &berthv1.Job{Namespace: "interns", Name: "db"}); len(got) != 1 || got[0].GetState().GetId() != own {
+				t.Errorf("discarding the job would delete %v", got)
+			}
+		})
+	}
 }
 
 func TestSuccessorInheritsNoVolumeOfAReturningNode(t *testing.T) {

@@ -178,9 +178,15 @@ func New(cfg Config) *Dispatcher {
 		encodeSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, maxRegistrations),
 		sessions: map[string]*session{}, closed: map[string]struct{}{},
 	}
-	d.volumes = volumes.New(volumes.Config{Store: cfg.Store, Keyring: cfg.Keyring, Propose: func(ctx context.Context, e *berthv1.LogEntry) (fsm.Result, error) {
-		return d.cfg.Proposer.Propose(ctx, e)
-	}})
+	d.volumes = volumes.New(volumes.Config{
+		Store: cfg.Store, Keyring: cfg.Keyring, VerifyLeader: d.confirmLeader, Log: d.log,
+		Propose: func(ctx context.Context, e *berthv1.LogEntry) (fsm.Result, error) {
+			return d.cfg.Proposer.Propose(ctx, e)
+		},
+		Open: func(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (volumes.Stream, error) {
+			return d.Open(ctx, nodeID, order)
+		},
+	})
 	d.reports = newReports(d.log, d.proposeReports)
 	return d
 }

@@ -4,6 +4,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rows"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // applyReports applies agents' status reports. A terminal allocation stays terminal, even after
@@ -300,7 +301,8 @@ func (a *applier) changeAlloc(c *berthv1.AllocChange) {
 func (a *applier) collect(cmd *berthv1.Collected) {
 	for _, id := range cmd.GetAllocIds() {
 		if alloc := a.AllocRow(id); alloc.Exists() && alloc.Collectable(func() bool { return a.Node(alloc.NodeID()) != nil }) &&
-			!a.movesVolume(alloc.Namespace(), alloc.Assignment()) {
+			!a.movesVolume(alloc.Namespace(), alloc.Assignment()) &&
+			!volumerules.MigratesInstance(a.VolumesWithPrefix(alloc.Namespace(), volumerules.InstanceName(alloc.Job(), alloc.Group(), alloc.Index())), id) {
 			a.DeleteAlloc(id)
 		}
 	}

@@ -112,6 +112,9 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 	}
 	var recycled error // last, because a client may then destroy these directories
 	for v := range a.Volumes(name) {
+		if volumerules.InstanceOf(v) != nil {
+			continue // see deleteLeftovers
+		}
 		if vm := volumerules.DeletedVMOf(a, v); vm != nil {
 			return problem.New(problem.Conflict, "namespace "+name, "the namespace still has VM %q in the recycle bin", vm.Resource.GetName()).
 				WithRemedy("run berth recycle delete -namespace %s %s", name, vm.ID())
@@ -133,6 +136,12 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 
 // deleteLeftovers deletes the records of a namespace that do not prevent its deletion.
 func (a *applier) deleteLeftovers(namespace string) {
+	for _, v := range slices.Collect(a.Volumes(namespace)) { // the disks of purged jobs are kept for operators
+		a.DeleteVolume(v)
+		retired := volumerules.Retire(v, a.Time())
+		retired.ModifyRevision = a.Revision()
+		a.PutVolume(retired)
+	}
 	for _, v := range slices.Collect(a.Variables(namespace, "")) {
 		a.DeleteVariable(namespace, v.GetName())
 	}

@@ -147,7 +147,7 @@ func (l *ledger) changeItem(before, after proto.Message) {
 				l.open(o) // another user may be charged now
 			}
 		case *berthv1.Volume:
-			if size := volumerules.Footprint(m); size > 0 {
+			if size := volumerules.Footprint(m); size > 0 && volumerules.InstanceOf(m) == nil { // an instance is charged by its grant
 				a := l.open(object{m.GetNamespace(), KindVolume, m.GetName()})
 				a.created = m.GetCreateRevision()
 				if a.add(amount{storageMiB: int64(size)}, sign); !volumerules.Deleted(m) {

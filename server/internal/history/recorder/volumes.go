@@ -16,6 +16,10 @@ func (b *batch) describeVolume(before, after *berthv1.Volume) {
 	if vm := v.GetState().GetVm(); vm != "" {
 		s.related = []string{"vm/" + vm}
 	}
+	restore := s.command("volume restore")
+	if i := volumerules.InstanceOf(v); i != nil {
+		s.related, restore = []string{KindJob + "/" + i.GetJob()}, "berth recycle restore "+v.GetState().GetId()
+	}
 	gone := func(v *berthv1.Volume) bool { return v == nil || v.GetStatus() == berthv1.Volume_deleting }
 	switch {
 	case before == nil:
@@ -26,7 +30,7 @@ func (b *batch) describeVolume(before, after *berthv1.Volume) {
 	case gone(after):
 		s.emit(event{action: "deleted"})
 	case volumerules.Deleted(after) && !volumerules.Deleted(before):
-		s.emit(event{action: "deleted", detail: "moved to the recycle bin", next: s.command("volume restore")})
+		s.emit(event{action: "deleted", detail: "moved to the recycle bin", next: restore})
 	case volumerules.Deleted(before) && !volumerules.Deleted(after):
 		s.emit(event{action: "restored", summary: "restored %s from the recycle bin"})
 	case volumerules.Name(before) != s.name:

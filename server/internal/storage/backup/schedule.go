@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/backuprules"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -113,6 +114,11 @@ func (s *scheduler) changed(c *state.Change, add func(scheduleKey)) {
 		for _, job := range []*berthv1.Job{before, item} {
 			if hasVMs(job) {
 				addJob(job, add)
+			}
+		}
+		if item.GetSpecRevision() == c.Revision { // the policy of its sticky disks may have changed
+			for v := range lineage.VolumesOfJob(s.Store.View(), item.GetNamespace(), item.GetName()) {
+				add(keyOf(kindVolume, v.GetNamespace(), v.GetName()))
 			}
 		}
 	case *berthv1.Resource:

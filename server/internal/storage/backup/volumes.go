@@ -176,7 +176,7 @@ func (s backupService) restoreVolume(ctx context.Context, q *berthv1.RestoreBack
 			return nil, err
 		}
 	}
-	if err := rpc.CheckCount(ctx, view, "volume", namespace, volumerules.Live(view, namespace)); err != nil {
+	if err := rpc.CheckCount(ctx, view, "volume", namespace, volumerules.Counted(view, namespace)); err != nil {
 		return nil, err
 	}
 	if err := s.a.LimitShare(ctx, namespace); err != nil {

@@ -147,6 +147,8 @@ func (r *Resolver) Volume(v *berthv1.Volume) Effective {
 		return Effective{}
 	case v.GetState().GetStandby():
 		return Effective{Origin: Own}
+	case volumerules.InstanceOf(v) != nil:
+		return r.instanceVolume(v)
 	case block.GetSchedule() != "":
 	case v.GetState().GetVm() != "":
 		job := r.view.Job(v.GetNamespace(), v.GetState().GetVm())
@@ -161,6 +163,20 @@ func (r *Resolver) Volume(v *berthv1.Volume) Effective {
 		}
 	}
 	return r.resolve(v.GetNamespace(), block)
+}
+
+// instanceVolume returns the policy of an instance's directory. The backups of a VM include its disks.
+func (r *Resolver) instanceVolume(v *berthv1.Volume) Effective {
+	i := volumerules.InstanceOf(v)
+	job := r.view.Job(v.GetNamespace(), i.GetJob())
+	switch g := job.GroupNamed(i.GetGroup()); {
+	case g == nil || i.GetReleased():
+		return Effective{Origin: Own}
+	case g.HasStickyFiles() && !volumerules.OnlyShared(v):
+		return r.resolve(v.GetNamespace(), g.GetBackup())
+	default:
+		return Effective{Policy: r.Group(job, g).Policy, Origin: VM}
+	}
 }
 
 // Due returns when the next backup under a policy is due, or the zero time if it has no schedule. newest is zero if

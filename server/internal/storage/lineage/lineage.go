@@ -1,6 +1,6 @@
-// Package lineage determines which allocation has the current disks of an instance, and how long
-// the servers must remember it. The planner, the garbage collector and the API share these pure
-// functions. See docs/workloads/disks.md.
+// Package lineage determines which allocation has the current volume of an instance, and when that volume
+// is in the recycle bin. The planner, the garbage collector, the volume controllers and the API share these
+// pure functions. See docs/adr/0093.
 package lineage
 
 import (
@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // Reasons for stopping an allocation in favour of an older one, whose disks remain current.
@@ -92,8 +93,8 @@ func heads(view *state.View, job *berthv1.Job) map[instance]*berthv1.Alloc {
 	}
 	latest := map[instance]*berthv1.Alloc{}
 	for a := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
-		if a.GetIncoming() && !a.Ran() && view.Alloc(a.GetPreviousAlloc()).MovedTo() != a.GetId() {
-			continue // the target of an unfinished migration
+		if Receives(view, a) {
+			continue
 		}
 		key := instance{a.GetGroup(), a.GetIndex()}
 		if head := Later(latest[key], a); head != nil {
@@ -123,6 +124,15 @@ func claimOf(job, headVersion *berthv1.Job, head *berthv1.Alloc) (Claim, bool) {
 	return claim, true
 }
 
+// ClaimOn returns the claim on an item of the recycle bin, or the zero Claim.
+func (x *Index) ClaimOn(d *berthv1.RetainedDisk) Claim {
+	a := x.view.Alloc(d.GetAllocId())
+	if d.GetPool() != "" && OwnedBy(VolumesOfInstance(x.view, a), a.GetId()).GetState().GetId() != d.GetId() {
+		return Claim{}
+	}
+	return x.Claim(a)
+}
+
 // Index caches the claims of the jobs in one view.
 type Index struct {
 	view *state.View
@@ -145,28 +155,31 @@ func (x *Index) Claim(a *berthv1.Alloc) Claim {
 // start.
 func (x *Index) Awaited(node string) (awaited []*berthv1.Alloc) {
 	for a := range x.view.AllocsByNode(node) {
-		if a.Ended() && x.Claim(a).Wanted && x.everRan(a) && versionOf(x.view, a).KeepsLocalDisks(a.GetGroup()) {
+		if a.Ended() && x.Claim(a).Wanted && LastToRun(x.view, a) != nil && versionOf(x.view, a).KeepsLocalDisks(a.GetGroup()) {
 			awaited = append(awaited, a)
 		}
 	}
 	return awaited
 }
 
-// everRan reports whether an allocation or one of its predecessors started.
-func (x *Index) everRan(a *berthv1.Alloc) bool {
-	for a != nil && !a.Ran() {
-		a = x.view.Alloc(a.GetPreviousAlloc())
-	}
-	return a != nil
-}
-
-// Retained returns copies of the retained disks that nodes report, with their node filled in. The
-// disks of a deleted namespace have its retired name.
+// Retained returns the unused volumes of instances, and the disks that agents of feature level 4 report instead.
+// The disks of a deleted namespace have its retired name.
 func Retained(view *state.View) (all []*berthv1.RetainedDisk) {
+	for v := range view.Volumes("") {
+		i := volumerules.InstanceOf(v)
+		if i == nil || volumerules.InUse(view, v) || i.GetDisk().GetRestoring() || volumerules.Doomed(v) && v.GetStatusReason() == "" {
+			continue
+		}
+		d := volumerules.AsRetained(v)
+		if d.Reason = cmp.Or(d.GetReason(), reasonOf(view.Alloc(i.GetAllocId()))); volumerules.Doomed(v) {
+			d.Reason = v.GetStatusReason()
+		}
+		all = append(all, d)
+	}
 	for n := range view.Nodes("") {
 		for _, d := range n.GetRetainedDisks() {
 			d = proto.CloneOf(d)
-			d.NodeId, d.NodeName = n.GetId(), n.GetName()
+			d.NodeId, d.NodeName, d.AllocId = n.GetId(), n.GetName(), d.GetId()
 			if tenancy.ForeignDisk(d, view.Namespace(d.GetNamespace()), view.DeletedNamespace(d.GetNamespace())) {
 				d.Namespace, d.Reason = tenancy.Retired(d.GetNamespace()), "namespace "+d.GetNamespace()+" was deleted"
 			}
@@ -182,14 +195,14 @@ func Restorable(d *berthv1.RetainedDisk, namespace string) bool {
 	return slices.Contains([]string{namespace, tenancy.Retired(namespace), ""}, d.GetNamespace())
 }
 
-// RetainedOf returns the retained disks of a job. Disks that are older than its oldest retained
+// OwnVolumes returns the instance volumes of a job. Released ones that are older than its oldest retained
 // version are omitted, because they may belong to a purged job of the same name.
-func RetainedOf(view *state.View, job *berthv1.Job) []*berthv1.RetainedDisk {
+func OwnVolumes(view *state.View, job *berthv1.Job) []*berthv1.Volume {
 	oldest := job
 	for _, version := range view.JobVersions(job.GetNamespace(), job.GetName()) {
 		oldest = version
 	}
-	return slices.DeleteFunc(Retained(view), func(d *berthv1.RetainedDisk) bool {
-		return d.GetNamespace() != job.GetNamespace() || d.GetJob() != job.GetName() || d.GetCreateTime().AsTime().Before(oldest.GetSubmitTime().AsTime())
+	return slices.DeleteFunc(slices.Collect(VolumesOfJob(view, job.GetNamespace(), job.GetName())), func(v *berthv1.Volume) bool {
+		return volumerules.Owner(view, v) == nil && volumerules.InstanceOf(v).GetAllocCreateTime().AsTime().Before(oldest.GetSubmitTime().AsTime())
 	})
 }

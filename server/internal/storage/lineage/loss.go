@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // hasRun reports whether an allocation has started, and so may have created disks.
@@ -59,22 +61,39 @@ func DescribeDisks(g *berthv1.Group) string {
 	return "the sticky disk"
 }
 
+// Holders returns the claimed allocations whose disks are on a node. A volume can be on another node than its owner.
+func (x *Index) Holders(nodeID string) (all []*berthv1.Alloc) {
+	add := func(a *berthv1.Alloc) {
+		job := versionOf(x.view, a)
+		if x.Claim(a).Head != nil && a.MovedTo() == "" && job.KeepsLocalDisks(a.GetGroup()) && job.HasInstanceVolume(a.GetGroup()) {
+			all = append(all, a)
+		}
+	}
+	for v := range x.view.VolumesOn(nodeID) {
+		if owner := volumerules.Owner(x.view, v); owner != nil {
+			add(owner)
+		}
+	}
+	for a := range x.view.AllocsByNode(nodeID) { // the node has yet to report these
+		if x.Claim(a).Head != nil && hasRun(a) && Locate(x.view, x.Claim(a).Head, time.Time{}).Volume == nil {
+			add(a)
+		}
+	}
+	return all
+}
+
 // OnNode returns the current disks of instances that are stored on a node: one entry per VM disk,
 // and one without a disk name for the sticky directory of other tasks.
 func (x *Index) OnNode(node *berthv1.Node) (all []*berthv1.RetainedDisk) {
-	for a := range x.view.AllocsByNode(node.GetId()) {
-		job := versionOf(x.view, a)
-		g := job.GroupNamed(a.GetGroup())
-		if x.Claim(a).Head == nil || !hasRun(a) || a.MovedTo() != "" || !job.KeepsLocalDisks(a.GetGroup()) || g.MetalTask() != nil {
-			continue
-		}
+	for _, a := range x.Holders(node.GetId()) {
+		g := versionOf(x.view, a).GroupNamed(a.GetGroup())
 		disks := slices.DeleteFunc(g.PersistentDisks(), func(d berthv1.PersistentDisk) bool { return d.Storage != "" })
-		if g.GetStateful().GetStickyDisk() && slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool { return !t.HasPersistentDisks() }) {
+		if g.HasStickyFiles() {
 			disks = append(disks, berthv1.PersistentDisk{})
 		}
 		for _, d := range disks {
 			all = append(all, &berthv1.RetainedDisk{
-				Id: a.GetId(), Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup(), Index: a.GetIndex(),
+				Id: a.GetId(), AllocId: a.GetId(), Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup(), Index: a.GetIndex(),
 				Task: d.Task, Disk: d.Name, CreateTime: a.GetCreateTime(), NodeId: node.GetId(), NodeName: node.GetName(),
 			})
 		}

@@ -33,11 +33,7 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 			if !owned || d.GetDisk() != "" || d.GetCopiedTo() != "" || existing[instance{d.GetGroup(), d.GetIndex()}] {
 				continue
 			}
-			w := "starts with empty disks; to restore its earlier disks, run berth recycle restore " + d.GetId()
-			if next.GroupNamed(d.GetGroup()).Leased() && view.Job(next.GetNamespace(), next.GetName()) != nil {
-				w = "reuses its earlier disks on shared storage, unless they belong to a purged job"
-			}
-			warnings = append(warnings, d.Instance()+" "+w)
+			warnings = append(warnings, d.Instance()+" starts with empty disks; to restore its earlier disks, run berth recycle restore "+d.GetId())
 		}
 	}
 	slices.Sort(warnings)

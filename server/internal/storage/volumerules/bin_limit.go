@@ -12,7 +12,7 @@ const maxDeleted = 1000
 func CheckBinLimit(s State, v *berthv1.Volume) error {
 	count := 0
 	for other := range s.Volumes(v.GetNamespace()) {
-		if Deleted(other) && DefinitionOnly(other) == DefinitionOnly(v) {
+		if Deleted(other) && InstanceOf(other) == nil && DefinitionOnly(other) == DefinitionOnly(v) {
 			count++
 		}
 	}
@@ -25,4 +25,22 @@ func CheckBinLimit(s State, v *berthv1.Volume) error {
 	}
 	return problem.New(problem.Exhausted, "purge", "the recycle bin of namespace %q has reached its limit of %d volumes", v.GetNamespace(), maxDeleted).
 		WithRemedy("use -purge, or remove volumes from the recycle bin")
+}
+
+// maxRecycledInstances limits the volumes of instances in a namespace's recycle bin, which accepts them all.
+const maxRecycledInstances = 10000
+
+// CheckInstanceBinLimit returns an error if a namespace must not get more instances with persistent disks.
+func CheckInstanceBinLimit(s State, namespace string) error {
+	count := 0
+	for v := range s.Volumes(namespace) {
+		if Deleted(v) && InstanceOf(v) != nil {
+			count++
+		}
+	}
+	if count < maxRecycledInstances {
+		return nil
+	}
+	return problem.New(problem.Exhausted, "namespace", "the recycle bin of namespace %q has reached its limit of %d disks of jobs", namespace, maxRecycledInstances).
+		WithRemedy("remove some with %s, and set ephemeral = true in groups whose disks are disposable", problem.Command("berth recycle delete"))
 }

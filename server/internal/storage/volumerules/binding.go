@@ -79,6 +79,8 @@ func Bind(s State, c *Claimant, request *berthv1.VolumeRequest) *Binding {
 			WithRemedy(`set access = "read-only", or use a volume that was created with -shared`)
 	case b.Volume.GetState().GetVm() != "" && b.Volume.GetState().GetVm() != c.Alloc.GetJob():
 		err = problem.New(problem.Conflict, "", "volume %s is a disk of vm %q", b.Grant.GetName(), b.Volume.GetState().GetVm()).WithRemedy("set another source")
+	case InstanceOf(b.Volume) != nil:
+		err = ErrInstanceVolume(b.Volume).WithRemedy("set another source")
 	case IsDirectory(b.Volume) && request.GetPerInstance() != nil:
 		err = problem.New(problem.Exists, "", "volume %s exists, but has no size", b.Grant.GetName()).WithRemedy("set another source, or delete the volume")
 	case b.Volume == nil:

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -167,7 +168,7 @@ func HasLeftover(v *berthv1.Volume, place Place) bool {
 // objects: its name is taken, or it exceeds a quota or a pool's capacity.
 func CheckChange(s State, stored, next *berthv1.Volume) error {
 	namespace := next.GetNamespace()
-	if s.Namespace(namespace) == nil {
+	if s.Namespace(namespace) == nil && !(InstanceOf(next) != nil && tenancy.IsRetired(namespace)) {
 		return problem.New(problem.NotFound, "namespace", "namespace %q not found", namespace).WithRemedy("create it with berth namespace apply %s", namespace)
 	}
 	for other := range s.VolumesNamed(namespace, next.GetName()) {
@@ -180,6 +181,9 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 		if err := CheckUnknown(s, next.GetState().GetId()); err != nil {
 			return err
 		}
+	}
+	if InstanceOf(next) != nil {
+		return checkInstanceChange(s, stored, next)
 	}
 	if Size(next) > Size(stored) {
 		s = withoutExcess(s, stored)
@@ -239,7 +243,7 @@ func checkQuota(s State, namespace string, more uint64) error {
 func strandedRemedy(s State, namespace string) string {
 	for v := range s.Volumes(namespace) {
 		switch node := s.Node(v.GetNodeId()); {
-		case v.GetNodeId() == "" || v.GetSpec() == nil || !Silent(node) || lost(s, v):
+		case v.GetNodeId() == "" || v.GetSpec() == nil || InstanceOf(v) != nil || !Silent(node) || lost(s, v):
 		case node != nil && s.FeatureLevel() >= AccountingLevel:
 			return fmt.Sprintf("volume %s is on node %s, which is %s: if the node is lost, berth node remove %s frees its quota; otherwise ",
 				Name(v), node.GetName(), node.GetStatus(), node.GetId())
@@ -253,7 +257,7 @@ func strandedRemedy(s State, namespace string) string {
 // CheckWriters returns an error if next has a new writer that another writer excludes.
 func CheckWriters(s State, stored, next *berthv1.Volume) error {
 	for _, w := range next.GetState().GetWriters() {
-		if WriterOf(stored, w.GetAllocId()) != nil {
+		if WriterOf(stored, w.GetAllocId()) != nil || InstanceOf(next) != nil { // see checkInstanceChange
 			continue
 		}
 		a := s.Alloc(w.GetAllocId())

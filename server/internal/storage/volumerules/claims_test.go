@@ -91,6 +91,7 @@ func TestBind(t *testing.T) {
 		{name: "new local volume", request: each("", 600), needs: 600},
 		{name: "new volume in a full pool", items: []any{volume("w", 300, snapshot("s", 100))}, request: each("fast", 101), want: "has 100 MiB left"},
 		{name: "growth beyond the pool", items: []any{volume("data-0", 300)}, request: each("fast", 501), want: "has 200 MiB left"},
+		{name: "volume of an instance", items: []any{instanceVolume("data", holder, 1)}, request: named, want: "holds the disks of db.g[0]"},
 		{name: "missing pool", request: each("slow", 1), want: "does not exist"},
 	} {
 		b := Bind(world(c.items...), &Claimant{

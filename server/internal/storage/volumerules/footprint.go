@@ -30,7 +30,7 @@ func requested(stored, next *berthv1.Volume) uint64 {
 func NamespaceMiB(s State, namespace string) uint64 {
 	sum := ownDiskMiB(s, namespace, "") + bytesize.CeilMiB(s.ImageBytes(namespace)) + deletedBaseMiB(s, namespace)
 	for v := range s.Volumes(namespace) {
-		if !lost(s, v) {
+		if !lost(s, v) && InstanceOf(v) == nil {
 			sum += Footprint(v)
 		}
 	}
@@ -64,14 +64,28 @@ func lost(s State, v *berthv1.Volume) bool {
 	return v.GetNodeId() != "" && s.Node(v.GetNodeId()) == nil && s.FeatureLevel() >= AccountingLevel
 }
 
-// Retained iterates over the retained VM disks and sticky disks that count against a namespace's quotas.
+// Retained iterates over the unused VM disks and sticky disks that count against a namespace's quotas.
 // It omits those on silent nodes, which cannot be deleted, the outdated copies that moves leave, and those of
 // a deleted namespace of the same name.
 func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 	return func(yield func(*berthv1.RetainedDisk) bool) {
+		for v := range s.Volumes(namespace) {
+			i := InstanceOf(v)
+			if i == nil || InUse(s, v) || i.GetCopiedTo() != "" || Silent(s.Node(v.GetNodeId())) {
+				continue
+			}
+			d := AsRetained(v)
+			if i.GetReleased() { // so that it does not count with the allocation's job
+				d.Id, d.AllocId = "", ""
+			}
+			if !yield(d) {
+				return
+			}
+		}
 		if s.FeatureLevel() < AccountingLevel {
 			return
 		}
+		// Agents of feature level 4 report such disks with their node.
 		ns, predecessor := s.Namespace(namespace), s.DeletedNamespace(namespace)
 		for n := range s.NodesWithRetainedDisks() {
 			for _, d := range n.GetRetainedDisks() {
@@ -83,12 +97,30 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 	}
 }
 
-// ownDiskMiB returns the space of a namespace's disks that are not volumes in a pool, or in all if pool is "".
+// ownDiskMiB returns the space of the disks of a namespace's jobs in a pool, or in all if pool is "". The volume of
+// an instance counts with the sizes of its VM disks, or with its usage if that is larger.
 func ownDiskMiB(s State, namespace, pool string) uint64 {
 	sum := jobDiskMiB(s, namespace, pool)
+	if pool != "" && pool != LocalPool {
+		return sum
+	}
+	declared := map[*berthv1.Group]uint64{}
+	add := func(d *berthv1.RetainedDisk, inUse bool) {
+		mib, job := d.GetBytes()>>20, s.Job(namespace, d.GetJob())
+		if g := job.GroupNamed(d.GetGroup()); inUse || countsWithJob(s, job, d) {
+			if _, known := declared[g]; !known {
+				declared[g] = localDiskMiB(s, job, g)
+			}
+			mib -= min(mib, declared[g])
+		}
+		sum += mib
+	}
 	for d := range Retained(s, namespace) {
-		if (pool == "" || pool == LocalPool) && !countsWithJob(s, s.Job(namespace, d.GetJob()), d) {
-			sum += d.GetBytes() >> 20
+		add(d, false)
+	}
+	for v := range s.Volumes(namespace) {
+		if InstanceOf(v) != nil && InUse(s, v) && !lost(s, v) {
+			add(AsRetained(v), true)
 		}
 	}
 	return sum

@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// The VM disks of a job that are not volumes count against the storage quota as volumes do: with their full
-// size, until they go to the recycle bin.
+// The VM disks of a job count against the storage quota with their full size, from the job's admission until they go to
+// the recycle bin.
 
 // JobDiskLevel is the feature level from which the VM disks of jobs count against quotas.
 const JobDiskLevel = 5
@@ -25,7 +25,7 @@ func diskKey(g *berthv1.Group, d berthv1.PersistentDisk) string {
 	return g.GetName() + "/" + d.Task + "/" + d.Name
 }
 
-// vmDisks returns a group's VM disks that are not volumes.
+// vmDisks returns a group's VM disks that are not volumes of their own.
 func vmDisks(g *berthv1.Group) []berthv1.PersistentDisk {
 	if g.MetalTask() != nil {
 		return nil
@@ -133,6 +133,22 @@ func jobDisks(s State, job *berthv1.Job) (byPool map[string]uint64) {
 	return byPool
 }
 
+// localDiskMiB returns the part of jobDisks that one instance has on its node. job and g may be nil.
+func localDiskMiB(s State, job *berthv1.Job, g *berthv1.Group) (sum uint64) {
+	if g == nil || instancesWithDisks(s, job, g) == 0 {
+		return 0
+	}
+	for _, d := range vmDisks(g) {
+		if d.Storage == "" {
+			sum += diskSize(s, job, g, d)
+		}
+	}
+	for _, mib := range detachedDisks(s, job, g) {
+		sum += mib
+	}
+	return sum
+}
+
 // instancesWithDisks returns how many instances of a group can have their disks at one time.
 func instancesWithDisks(s State, job *berthv1.Job, g *berthv1.Group) uint64 {
 	switch n := scheduler.GroupSize(job, g); {
@@ -164,8 +180,8 @@ func jobDiskMiB(s State, namespace, pool string) (sum uint64) {
 
 // countsWithJob reports whether retained disks are those of a stopped instance, which jobDisks includes.
 func countsWithJob(s State, job *berthv1.Job, d *berthv1.RetainedDisk) bool {
-	g, owner := job.GroupNamed(d.GetGroup()), s.Alloc(d.GetId())
-	return s.FeatureLevel() >= JobDiskLevel && d.GetJob() == job.GetName() && len(vmDisks(g)) > 0 &&
+	g, owner := job.GroupNamed(d.GetGroup()), s.Alloc(cmp.Or(d.GetAllocId(), d.GetId()))
+	return s.FeatureLevel() >= JobDiskLevel && d.GetJob() == job.GetName() && d.GetDisk() == "" && len(vmDisks(g)) > 0 &&
 		owner != nil && !owner.GetCanary() && uint64(d.GetIndex()) < instancesWithDisks(s, job, g)
 }
 

@@ -30,7 +30,7 @@ func checkShare(s State, namespace string, p Pool, more uint64) error {
 	}
 	used += ownDiskMiB(s, namespace, p.Name)
 	for v := range s.Volumes(namespace) {
-		if (PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name) && !lost(s, v) {
+		if (PlaceOf(v).Pool == p.Name || v.GetState().GetMove().GetPool() == p.Name) && !lost(s, v) && InstanceOf(v) == nil {
 			used += Footprint(v)
 		}
 	}

@@ -100,6 +100,17 @@ func Live(s State, namespace string) iter.Seq[*berthv1.Volume] {
 	}
 }
 
+// Counted iterates over the volumes that count towards max_count. A VM or a job counts instead of its volumes.
+func Counted(s State, namespace string) iter.Seq[*berthv1.Volume] {
+	return func(yield func(*berthv1.Volume) bool) {
+		for v := range Live(s, namespace) {
+			if v.GetState().GetVm() == "" && InstanceOf(v) == nil && !yield(v) {
+				return
+			}
+		}
+	}
+}
+
 // Claim is an allocation's use of a volume.
 type Claim struct {
 	Alloc  *berthv1.Alloc

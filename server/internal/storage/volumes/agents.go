@@ -49,11 +49,16 @@ func (m *Manager) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) 
 	if len(q.GetClients()) > maxClients || slices.ContainsFunc(q.GetClients(), func(c string) bool { return len(c) > maxClientBytes }) {
 		return nil, problem.New(problem.Invalid, "clients", "the limit is %d clients of %d bytes", maxClients, maxClientBytes)
 	}
-	timeout := time.After(openWait)
 	key := state.JobKey(m.cfg.Store.View().Alloc(q.GetAllocId()).GetNamespace(), q.GetName())
+	return retryOnChange(ctx, m.cfg.Store, state.Topic{Table: state.TableVolumes, Key: key}, func() (*berthv1.VolumeAccess, error) { return m.tryOpen(ctx, q) })
+}
+
+// retryOnChange repeats try after each change of a topic while it fails with Unavailable, for at most openWait.
+func retryOnChange[T any](ctx context.Context, store *state.Store, topic state.Topic, try func() (T, error)) (T, error) {
+	timeout := time.After(openWait)
 	for {
-		watch := m.cfg.Store.Watch(state.Topic{Table: state.TableVolumes, Key: key})
-		access, err := m.tryOpen(ctx, q)
+		watch := store.Watch(topic)
+		result, err := try()
 		again := problem.Is(err, problem.Unavailable)
 		if again {
 			select {
@@ -65,7 +70,7 @@ func (m *Manager) OpenVolume(ctx context.Context, q *berthv1.OpenVolumeRequest) 
 			}
 		}
 		if watch.Close(); !again {
-			return access, err
+			return result, err
 		}
 	}
 }

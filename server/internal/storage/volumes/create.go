@@ -299,9 +299,11 @@ func checkDeletable(view *state.View, v *berthv1.Volume, purge, force bool) erro
 	return volumerules.CheckBinLimit(view, v)
 }
 
-// Bin returns the deleted volumes of a namespace, or of all if it is empty, oldest first.
+// Bin returns the deleted volumes of a namespace, or of all if it is empty, oldest first. It omits those of instances.
 func Bin(view *state.View, namespace string) []*berthv1.Volume {
-	all := slices.DeleteFunc(slices.Collect(view.Volumes(namespace)), func(v *berthv1.Volume) bool { return !volumerules.Deleted(v) })
+	all := slices.DeleteFunc(slices.Collect(view.Volumes(namespace)), func(v *berthv1.Volume) bool {
+		return !volumerules.Deleted(v) || volumerules.InstanceOf(v) != nil
+	})
 	slices.SortStableFunc(all, volumerules.CompareDeletions)
 	return all
 }

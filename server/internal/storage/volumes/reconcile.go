@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -21,7 +22,7 @@ const (
 	orderTimeout = 24 * time.Hour
 	// recheck is how often a change checks on what it waits for.
 	recheck = time.Second
-	// holderRecheck is how often an expired volume checks whether its deleted VM is still in the recycle bin.
+	// holderRecheck is how often an expired volume checks whether its deleted VM or its instance still needs it.
 	holderRecheck = time.Minute
 )
 
@@ -58,7 +59,7 @@ func (m *Manager) nextStep(ctx context.Context, view *state.View, v *berthv1.Vol
 		return 0, nil
 	case v.GetStatus() == berthv1.Volume_deleting:
 		return m.attempt(ctx, view, v, stepDestroy, m.destroy)
-	case volumerules.Deleted(v):
+	case volumerules.Deleted(v) && x.GetMove() == nil: // a restore to an instance moves the volume first
 		return m.expire(ctx, view, v)
 	case v.GetStatus() == berthv1.Volume_creating:
 		if wait, err := awaitsFilesystem(view, v); err != nil {
@@ -212,11 +213,14 @@ func (m *Manager) expire(ctx context.Context, view *state.View, v *berthv1.Volum
 	if wait := time.Until(at.AsTime()); wait > 0 {
 		return wait, nil
 	}
+	if lineage.NewIndex(view).Claim(volumerules.Owner(view, v)).Head != nil { // its instance would wait for the data
+		return holderRecheck, nil
+	}
 	if vm := volumerules.DeletedVMOf(view, v); vm != nil && vm.ID() != v.GetState().GetId() {
 		return max(time.Until(vm.Holder.GetState().GetExpireTime().AsTime()), holderRecheck), nil
 	}
 	return 0, m.set(ctx, v, func(next *berthv1.Volume) {
-		if next.GetState().GetExpireTime() != nil { // otherwise it has just been restored
+		if next.GetState().GetExpireTime() != nil && next.GetState().GetMove() == nil { // otherwise it has just been restored
 			next.Status = berthv1.Volume_deleting
 		}
 	})
@@ -227,12 +231,15 @@ func (m *Manager) destroy(ctx context.Context, view *state.View, v *berthv1.Volu
 	if err := m.destroyAt(ctx, view, v); err != nil {
 		return err
 	}
+	if err := m.destroyShared(ctx, view, v); err != nil {
+		return err
+	}
 	return m.forget(ctx, v)
 }
 
 // destroyAt destroys the data that v describes, unless its node was removed or its filesystem was never created.
 func (m *Manager) destroyAt(ctx context.Context, view *state.View, v *berthv1.Volume) error {
-	if volumerules.DefinitionOnly(v) {
+	if volumerules.DefinitionOnly(v) || volumerules.OnlyShared(v) {
 		return nil
 	}
 	if ceph := cephOf(view, v); ceph != nil && ceph.GetFilesystem() == nil || v.GetNodeId() != "" && view.Node(v.GetNodeId()) == nil {
@@ -280,6 +287,9 @@ func Distrust(v *berthv1.Volume, level uint32) *berthv1.Volume {
 	x.ExpireTime, x.Operation, x.Move, x.Leftovers, v.Spec.Pool = nil, nil, nil, nil, x.GetPool()
 	if v.GetStatus() == berthv1.Volume_deleting {
 		v.Status = berthv1.Volume_ready
+	}
+	if i := x.GetInstance(); i != nil {
+		i.Discarded = false
 	}
 	// A VM must not write its image over a disk that has been filled since.
 	x.Blank = x.GetBlank() && level >= volumerules.AccountingLevel

@@ -41,7 +41,7 @@ func (m *Manager) Run(ctx context.Context) {
 		}.Run},
 	}
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){m.volumeController().Run, m.writerController().Run, m.adoptionController().Run, targets.Run, usage.Run, pools.Run} {
+	for _, run := range []func(context.Context){m.volumeController().Run, m.writerController().Run, m.adoptionController().Run, m.instanceController().Run, targets.Run, usage.Run, pools.Run} {
 		wg.Go(func() { run(ctx) })
 	}
 	wg.Wait()

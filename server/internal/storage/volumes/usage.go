@@ -62,7 +62,7 @@ func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) { m.stat(ctx, v, 
 
 // stat reports whether the survey should be repeated soon, because a ready node could not be reached.
 func (m *Manager) stat(ctx context.Context, v *berthv1.Volume, timeout time.Duration) (retry bool) {
-	if v.GetStatus() != berthv1.Volume_ready || v.GetState().GetStandby() || volumerules.DefinitionOnly(v) {
+	if v.GetStatus() != berthv1.Volume_ready || v.GetState().GetStandby() || volumerules.DefinitionOnly(v) || volumerules.OnlyShared(v) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -26,7 +26,7 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// Config configures a Manager. One that only serves agents needs Store, Propose and Keyring.
+// Config configures a Manager.
 type Config struct {
 	Store   *state.Store
 	Propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error)

@@ -189,7 +189,7 @@ func (f *finder) collectEvaluation(e *berthv1.Evaluation) {
 	}
 }
 
-// collectNode collects an expired down node, unless an allocation may still be running on it.
+// collectNode collects an expired down node, unless an allocation may still be running on it, or needs its disks.
 func (f *finder) collectNode(n *berthv1.Node) {
 	if n.GetStatus() != berthv1.Node_down || !f.olderThan(n.GetStatusTime().AsTime(), f.keep.Node) {
 		return
@@ -201,7 +201,9 @@ func (f *finder) collectNode(n *berthv1.Node) {
 			return
 		}
 	}
-	f.out.Nodes = append(f.out.Nodes, n.GetId())
+	if !slices.ContainsFunc(f.claims.Holders(n.GetId()), func(a *berthv1.Alloc) bool { return f.claims.Claim(a).Holds(f.now) }) {
+		f.out.Nodes = append(f.out.Nodes, n.GetId())
+	}
 }
 
 // batchSize is the number of objects that one log entry deletes. An ID takes 40 bytes, a job

@@ -1,0 +1,84 @@
+package volumerules
+
+import (
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/security/tenancy"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// instanceVolume returns a volume that an allocation owns on its node.
+func instanceVolume(name string, a *berthv1.Alloc, usedMiB uint64, edits ...volumeEdit) *berthv1.Volume {
+	v := volume(a.GetNamespace()+"/"+name, 0, on(a.GetNodeId()))
+	v.State.Directory, v.State.ChargedMib = true, usedMiB
+	v.State.Instance = &berthv1.InstanceVolume{Job: a.GetJob(), Group: a.GetGroup(), AllocId: a.GetId()}
+	return edited(v, edits)
+}
+
+func TestInstanceVolumeCountsOnce(t *testing.T) {
+	inSmall := func(a *berthv1.Alloc) { a.Namespace, a.JobVersion, a.Assignment = "small", 1, nil }
+	running := alloc("db", "n1", "", inSmall)
+	ended := alloc("db", "n1", "", inSmall, func(a *berthv1.Alloc) { a.Status = berthv1.Alloc_complete })
+	job, scaledDown := vmJob(t, "db", "", "", blank("30MiB")), vmJob(t, "db", "", "count = 0", blank("30MiB"))
+	stopped, files := proto.CloneOf(job), proto.CloneOf(job)
+	stopped.Stopped = true
+	files.Groups[0].Stateful, files.Groups[0].Tasks[0].Driver = &berthv1.Stateful{StickyDisk: true}, "exec"
+	using := func(mib uint64, edits ...volumeEdit) *berthv1.Volume {
+		return instanceVolume("a", running, mib, edits...)
+	}
+	replaced := func(edit func(*berthv1.InstanceVolume)) *berthv1.Volume {
+		v := instanceVolume("b", running, 20, deleted)
+		v.State.Instance.Released = true
+		edit(v.State.Instance)
+		return v
+	}
+	for name, c := range map[string]struct {
+		items []any
+		want  uint64
+	}{
+		"below the declared size": {[]any{job, running, using(10)}, 30},
+		"above it":                {[]any{job, running, using(50)}, 50},
+		"moving":                  {[]any{job, running, using(50, movingTo(LocalPool, "n2"))}, 50},
+		"stopped, below":          {[]any{stopped, ended, using(10)}, 30},
+		"stopped, above":          {[]any{stopped, ended, using(50)}, 50},
+		"sticky files":            {[]any{files, running, using(10)}, 10},
+		"scaled down":             {[]any{scaledDown, ended, using(10, deleted)}, 10},
+		"purged":                  {[]any{using(10, deleted)}, 10},
+		"purged on a silent node": {[]any{node("n1", down), using(10, deleted)}, 0},
+		"of a purged namesake":    {[]any{job, using(10, deleted)}, 40},
+		"replaced disk":           {[]any{job, running, using(10), replaced(func(i *berthv1.InstanceVolume) { i.Disk = &berthv1.InstanceDisk{Name: "data"} })}, 50},
+		"replaced by a restore":   {[]any{job, running, using(10), replaced(func(*berthv1.InstanceVolume) {})}, 50},
+		"outdated copy":           {[]any{job, running, using(10), replaced(func(i *berthv1.InstanceVolume) { i.CopiedTo = "other" })}, 30},
+		"of a deleted namespace":  {[]any{Retire(using(10), epoch)}, 0},
+	} {
+		if got := NamespaceMiB(world(c.items...), "small"); got != c.want {
+			t.Errorf("%s: counts with %d MiB, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestChangesOfAnInstanceVolume(t *testing.T) {
+	owner, other := alloc("db", "n1", ""), alloc("db", "n2", "")
+	incoming := alloc("db", "n2", "", func(a *berthv1.Alloc) { a.Incoming, a.PreviousAlloc = true, owner.GetId() })
+	ended := alloc("db", "n1", "", func(a *berthv1.Alloc) { a.Status = berthv1.Alloc_complete })
+	in := func(namespace string) volumeEdit { return func(v *berthv1.Volume) { v.Namespace = namespace } }
+	opened, both := instanceVolume("a", owner, 0, openBy(owner)), instanceVolume("a", owner, 0, openBy(owner), openBy(other))
+	for name, c := range map[string]struct {
+		items        []any
+		stored, next *berthv1.Volume
+		want         string
+	}{
+		"first writer":         {items: []any{owner}, next: opened},
+		"ended writer":         {items: []any{ended}, next: opened, want: "may not open"},
+		"second writer":        {items: []any{owner, other}, stored: opened, next: both, want: "may not open"},
+		"migration":            {items: []any{owner, incoming}, stored: opened, next: both},
+		"data above the quota": {next: instanceVolume("a", owner, 5000, in("small"))},
+		"deleted namespace":    {next: instanceVolume("a", owner, 0, in(tenancy.Retired("gone")))},
+		"unknown namespace":    {next: instanceVolume("a", owner, 0, in("gone")), want: "not found"},
+		"old servers":          {items: []any{level(4)}, next: instanceVolume("a", owner, 0), want: "feature level 5"},
+	} {
+		wantError(t, name, CheckChange(world(c.items...), c.stored, c.next), c.want)
+	}
+}
