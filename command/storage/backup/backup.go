@@ -35,7 +35,7 @@ func Commands(a *cli.App) *cobra.Command {
 	verify := backupCommand(a, vm.ByAlloc.BackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", verifyVolumeBackup, storage.VerifyBackupTarget)
 	restore = backupCommand(a, vm.ByAlloc.BackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume with the original's size, encryption and settings. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, only that disk is overwritten, or becomes a new volume with -to.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. A sticky disk is restored to its instance, unless -to is given. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, only that disk is overwritten, or becomes a new volume with -to.",
 		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) (err error) {
 			if q.Spec.SizeMib, err = storage.ParseMiB("-size", size); err != nil {
 				return err
@@ -54,7 +54,7 @@ func Commands(a *cli.App) *cobra.Command {
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
 var (
 	volumeBackupFlags = []string{"to", "pool", "encrypted", "size"}
-	sharedBackupFlags = []string{"target", "id", "node", "json", "template"}
+	sharedBackupFlags = []string{"target", "id", "node", "json", "template", "yes"}
 )
 
 // backupCommand extends a command for VMs to volumes and, unless forTarget is nil, to whole targets.
@@ -194,11 +194,27 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 	if target := ref.GetTarget(); target != "" {
 		q.Spec.Backup = &berthv1.BackupPolicy{Target: target}
 	}
+	if i := original.GetState().GetInstance(); i != nil && q.GetName() == ref.GetName() {
+		if err := a.Confirm("Restart instance %d of %s.%s with the backup, and move its sticky disk to the recycle bin?", i.GetIndex(), i.GetJob(), i.GetGroup()); err != nil {
+			return err
+		}
+	}
 	v, err := c.Volumes.CreateVolume(ctx, q)
 	if err != nil {
 		return err
 	}
 	_, id, _ := strings.Cut(v.GetSpec().GetRestore(), "@")
+	if v.GetState().GetInstance() != nil {
+		if q.GetName() != ref.GetName() {
+			return a.Report(v, "Restored backup %s to the recycle bin. Give it to its instance with: berth recycle restore %s", id, v.GetState().GetId())
+		}
+		r, err := c.Recycle.RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: v.GetState().GetId()})
+		if err != nil {
+			a.Warn([]string{"the backup is in the recycle bin as " + v.GetState().GetId()})
+			return err
+		}
+		return a.Report(v, "Restored backup %s as the sticky disk of %s.", id, r.GetInstance())
+	}
 	encryption := "encrypted"
 	if !v.GetSpec().GetEncrypted() {
 		if encryption = "not encrypted"; !recorded && !encryptionGiven && original == nil {

@@ -181,6 +181,7 @@ func TestVMSnapshotWithoutFreeLUN(t *testing.T) {
 				}
 				s := newSAN(t, &berthv1.VolumeState{Pool: "san", Writers: []*berthv1.VolumeWriter{{NodeId: "n1", AllocId: id}}})
 				s.write(func(tx *state.Tx) {
+					tx.PutNamespace(&berthv1.Namespace{Name: "default", Quota: &berthv1.Quota{StorageMib: 20 << 10}}) // room for the own disk
 					tx.PutJob(job)
 					tx.PutAlloc(&berthv1.Alloc{Id: id, Namespace: "default", Job: "db", JobVersion: 1, Group: "g", NodeId: "n1", Status: berthv1.Alloc_running})
 				})

@@ -110,6 +110,9 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	if err != nil {
 		return nil, err
 	}
+	if err := checkSnapshotQuota(a.Store.View(), vm); err != nil {
+		return nil, err
+	}
 	var warnings []string
 	if len(vm.Volumes) > 0 {
 		// Earlier releases took a snapshot of only the own disks. That must still succeed, and be revertible.
@@ -135,6 +138,21 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	s := vm.Describe(nil, own)
 	s.Warnings = append(warnings, s.Warnings...)
 	return s, nil
+}
+
+// checkSnapshotQuota refuses a snapshot inside a VM's own disks in a namespace that is above its quota. Such snapshots
+// count with the measured usage of the instance's volume.
+func checkSnapshotQuota(view *state.View, vm *volumerules.VM) error {
+	namespace := vm.Alloc.GetNamespace()
+	quota := view.Namespace(namespace).EffectiveQuota().GetStorageMib()
+	if quota == 0 || len(vm.OwnDisks()) == 0 {
+		return nil
+	}
+	if used := volumerules.NamespaceMiB(view, namespace); used > quota {
+		return problem.New(problem.Exhausted, "alloc_id", "namespace %q uses %d MiB of its storage quota of %d MiB", namespace, used, quota).
+			WithRemedy("delete snapshots or volumes and empty the recycle bin, or ask an operator to raise the quota")
+	}
+	return nil
 }
 
 // checkUnshared refuses a VM whose volume another workload uses, because a revert could not overwrite that volume.

@@ -42,6 +42,9 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 			AllSettings: q.GetRestoreSettings(), Decrypt: q.GetDecrypt(), OnNode: node != nil, Admin: rpc.PermissionsOf(ctx).ManagesAllData(),
 		})
 	}
+	if current := volumerules.Find(view, namespace, q.GetName()); err == nil && spec.GetRestore() != "" && volumerules.InstanceOf(current) != nil {
+		return s.describe(s.a.Volumes.UnpackForInstance(ctx, current, spec, node, q.GetDryRun()))
+	}
 	if err == nil && volumes.WantsDirectory(spec) {
 		err = checkUnsizedVolume(ctx, view, namespace)
 	}

@@ -73,7 +73,8 @@ func Receives(view *state.View, a *berthv1.Alloc) bool {
 // Settle returns the record that an instance's volume should have, which is v if nothing changes. It returns nil if
 // the record should be removed, because its data was on a removed node. That node reports the data if it returns.
 func (x *Index) Settle(v *berthv1.Volume, now time.Time) *berthv1.Volume {
-	if v.GetStatus() == berthv1.Volume_deleting || v.GetState().GetMove() != nil {
+	unpacking := v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetRestore() != ""
+	if v.GetStatus() == berthv1.Volume_deleting || v.GetState().GetMove() != nil || unpacking {
 		return v
 	}
 	next := proto.CloneOf(v)
@@ -83,6 +84,7 @@ func (x *Index) Settle(v *berthv1.Volume, now time.Time) *berthv1.Volume {
 	claim := x.Claim(owner)
 	if owner != nil {
 		i.Retention = volumerules.GroupOf(x.view, owner).GetStateful().GetRecycle()
+		volumerules.NameInstanceVolume(x.view, next) // the volume that it has replaced may have given up its name
 	}
 	switch {
 	case volumerules.InUse(x.view, next):

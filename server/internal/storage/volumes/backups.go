@@ -64,7 +64,10 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	defer func() { err = m.noteOutcome(ctx, target, err) }()
 	subject := copyOf(v, nil)
 	policy, atOwnTarget := backuprules.In(view).Volume(v), target == nextTarget(view, v)
-	if block := v.GetSpec().GetBackup(); atOwnTarget && backuprules.KeepsAll(block) {
+	if volumerules.InstanceOf(v) != nil && policy.Origin == backuprules.Own {
+		subject.Spec.Backup = policy.Policy // the block of the instance's group
+	}
+	if block := subject.GetSpec().GetBackup(); atOwnTarget && backuprules.KeepsAll(block) {
 		subject.Spec.Backup = &berthv1.BackupPolicy{Target: block.GetTarget()} // the backup records the opt-out
 	} else if !atOwnTarget || policy.Inherited || policy.Uncovered() {
 		subject.Spec.Backup = nil // the policy's retention applies only to its own target

@@ -70,6 +70,11 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 	}
 	v := volumerules.New(namespace, name, uuid.NewString(), spec, node)
 	v.State.Floating, v.State.Directory = !pinned && node != nil, WantsDirectory(spec)
+	return m.createRecord(ctx, view, v, dryRun)
+}
+
+// createRecord stores the record of a new volume, and waits for its data.
+func (m *Manager) createRecord(ctx context.Context, view *state.View, v *berthv1.Volume, dryRun bool) (*berthv1.Volume, error) {
 	if err := volumerules.CheckChange(view, nil, v); err != nil || dryRun {
 		return v, err
 	}
@@ -81,8 +86,8 @@ func (m *Manager) Create(ctx context.Context, namespace, name string, spec *bert
 	}
 	created, err := m.await(ctx, v, stepCreate, func(v *berthv1.Volume) bool { return v.GetStatus() != berthv1.Volume_creating })
 	switch {
-	case err == nil && (created == nil || volumerules.Deleted(created)):
-		return nil, problem.New(problem.Conflict, "name", "volume %q was deleted during its creation", name)
+	case err == nil && (created == nil || volumerules.Doomed(created) || volumerules.Deleted(created) && volumerules.InstanceOf(v) == nil):
+		return nil, problem.New(problem.Conflict, "name", "volume %q was deleted during its creation", v.GetName())
 	case err != nil && !errors.As(err, &errUnfinished{}):
 		// If this fails, or a job has claimed the volume, it stays and shows the reason.
 		_, _ = m.update(ctx, v, func(view *state.View, next *berthv1.Volume) error {

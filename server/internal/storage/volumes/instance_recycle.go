@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -139,9 +140,38 @@ func restoredTo(view *state.View, v *berthv1.Volume, head *berthv1.Alloc, task s
 	}
 	lineage.SetOwner(view, next, head)
 	i.RestoreId = uuid.NewString()
+	next.Spec.Backup = nil // it named only the target of an unpacked backup; the group's policy applies
 	volumerules.Revive(view, next)
 	volumerules.NameInstanceVolume(view, next)
 	return next, also
+}
+
+// UnpackForInstance restores a backup as an item of the recycle bin that belongs to the instance of a sticky disk.
+// spec must come from RestoreSpec.
+func (m *Manager) UnpackForInstance(ctx context.Context, current *berthv1.Volume, spec *berthv1.VolumeSpec, node *berthv1.Node, dryRun bool) (_ *berthv1.Volume, err error) {
+	view, i := m.cfg.Store.View(), volumerules.InstanceOf(current)
+	switch g := view.Job(current.GetNamespace(), i.GetJob()).GroupNamed(i.GetGroup()); {
+	case g.HasPersistentDisks(): // a copy of a running VM's files is not consistent
+		return nil, volumerules.ErrInstanceVolume(current).WithRemedy("restore a backup of the VM, or restore this one under another name")
+	case !WantsDirectory(spec):
+		return nil, volumerules.ErrInstanceVolume(current).WithRemedy("restore the backup of a directory without a size, or restore it under another name")
+	}
+	if err := volumerules.CheckDirectorySpec(spec); err != nil {
+		return nil, err
+	}
+	if home := view.Node(current.GetNodeId()); node == nil && home.GetStatus() == berthv1.Node_ready {
+		node = home
+	}
+	if node, err = chooseNode(view, current.GetNamespace(), volumerules.LocalPool, 0, node); err != nil {
+		return nil, err
+	}
+	_, backup, _ := strings.Cut(spec.GetRestore(), "@")
+	v := newInstanceVolume(current.GetNamespace(), uuid.NewString(), &berthv1.InstanceVolume{
+		Job: i.GetJob(), Group: i.GetGroup(), Index: i.GetIndex(), AllocCreateTime: timestamppb.Now(), Released: true, Reason: "unpacked from backup " + backup,
+	}, node)
+	v.Spec.Restore, v.Spec.Backup = spec.GetRestore(), &berthv1.BackupPolicy{Target: targetOf(view, current.GetNamespace(), spec)}
+	volumerules.NameInstanceVolume(view, v)
+	return m.createRecord(ctx, view, v, dryRun)
 }
 
 // StartEmpty gives a new volume to an allocation that waits for its instance's data.
