@@ -61,7 +61,7 @@ func isLocal(t *drivers.Task, d machine.AttachedDisk) bool {
 // "". A sticky directory keeps the disks of a renamed task, and the files of a removed one.
 func otherData(t *drivers.Task) string {
 	data := filepath.Join(t.Dirs.Shared, "data")
-	for _, name := range persist.DiskTasks(data) {
+	for _, name := range persist.DiskTasks(persist.DiskRoot(data)) {
 		if name != t.Name {
 			return fmt.Sprintf("the disks of task %q", name)
 		}

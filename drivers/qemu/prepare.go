@@ -73,10 +73,14 @@ func disksOf(c *berthv1.QemuConfig) ([]*berthv1.QemuDisk, error) {
 	return append([]*berthv1.QemuDisk{r}, disks...), nil
 }
 
-// localDir returns the directory of a VM's own files. They are created in the allocation's persistent
-// directory if it has one, and otherwise in the task's. Existing files are used where they are.
+// localDir returns the directory of a VM's own files. They are in the allocation's guarded directory if it has
+// one. Otherwise they are created in its persistent directory if it has one, or else in the task's, and existing
+// files are used where they are.
 func localDir(t *drivers.Task) string {
 	data := filepath.Join(t.Dirs.Shared, "data")
+	if persist.IsGuarded(data) { // tasks control data
+		return persist.DiskDir(persist.GuardedDir(data), t.Name)
+	}
 	persistentDir, taskDir := persist.DiskDir(data, t.Name), persist.TaskDiskDir(t.Dirs.Task)
 	if exists(persistentDir) || exists(data) && !exists(taskDir) {
 		return persistentDir
@@ -189,7 +193,10 @@ func (p *preparer) open() (err error) {
 	if p.store, err = p.d.store(); err != nil {
 		return unavailable("opening the image store", err)
 	}
-	return makeLocalDir(p.t)
+	if err := makeLocalDir(p.t); err != nil {
+		return err
+	}
+	return image.CheckReferences(p.dir) // earlier releases let other tasks write there
 }
 
 // check builds the VM's definition, to reject an invalid config before any download.

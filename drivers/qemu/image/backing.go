@@ -4,19 +4,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 )
 
 // BackingFormat returns the format of a qcow2's backing file, or "" if it has none. The format
 // comes from the overlay's header, because probing would trust the content of a raw image.
 func BackingFormat(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	header, err := io.ReadAll(io.LimitReader(f, 64<<10))
+	header, err := readHeader(path)
 	if err != nil {
 		return "", err
 	}

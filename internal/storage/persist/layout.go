@@ -74,7 +74,7 @@ func DiskFiles(dir string) (files []string, err error) {
 func DiskTasks(data string) (tasks []string) {
 	entries, _ := os.ReadDir(data) // data may not exist
 	for _, e := range entries {
-		if task, ok := strings.CutSuffix(e.Name(), diskDirSuffix); ok && e.IsDir() {
+		if task, ok := strings.CutSuffix(e.Name(), diskDirSuffix); ok && e.IsDir() && !IsUntrusted(DiskDir(data, task)) {
 			if files, _ := DiskFiles(DiskDir(data, task)); len(files) > 0 {
 				tasks = append(tasks, task)
 			}
@@ -100,15 +100,7 @@ func TaskFiles(data string) (names []string) {
 func CreatedMarker(dir, disk string) string { return filepath.Join(dir, disk+createdSuffix) }
 
 // MarkCreated records that a disk exists in dir.
-func MarkCreated(dir, disk string) error {
-	f, err := os.OpenFile(CreatedMarker(dir, disk), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), atomicfile.Sync(dir))
-}
+func MarkCreated(dir, disk string) error { return Mark(CreatedMarker(dir, disk)) }
 
 // IsLost reports whether a disk was created in dir and is missing, although Berth did not remove it.
 func IsLost(dir, disk string) bool {

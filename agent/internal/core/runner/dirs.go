@@ -19,6 +19,7 @@ import (
 //
 //	allocs/<id>/shared          shared by the allocation's tasks
 //	allocs/<id>/shared/data     the sticky disk, which a successor inherits
+//	allocs/<id>/vms             the directories of VMs, if tasks can write to shared
 //	allocs/<id>/logs            <task>.<stream>.<n>
 //	allocs/<id>/tasks/<task>    a task's working directory
 //	private/<id>/<task>/state   the driver's state

@@ -101,7 +101,7 @@ func isVMDir(g *berthv1.Group) diskwatch.SkipFunc {
 		if parent == "tasks" {
 			return g.TaskNamed(name).HasPersistentDisks()
 		}
-		return persist.IsDiskDir(name) && slices.Contains([]string{"data", "data.part", "data.restore", "restore.part"}, parent)
+		return persist.IsDiskDir(name) && slices.Contains([]string{persist.GuardedName, "data", "data.part", "data.restore", "restore.part"}, parent)
 	}
 }
 

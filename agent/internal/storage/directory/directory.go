@@ -124,7 +124,11 @@ func (b *Backend) Stat(ctx context.Context, img storage.Image) (storage.Usage, e
 	if err := b.Find(img); err != nil {
 		return storage.Usage{}, err
 	}
-	return storage.Usage{Used: tree.Usage(ctx, b.Path(img))}, nil
+	used := tree.Usage(ctx, b.Path(img))
+	if lent := b.Borrower(img); lent != "" && len(persist.DiskTasks(persist.GuardedDir(lent))) > 0 {
+		used += tree.Usage(ctx, persist.GuardedDir(lent))
+	}
+	return storage.Usage{Used: used}, nil
 }
 
 // Grow implements storage.Backend. A directory has no size.

@@ -109,7 +109,22 @@ func (b *Backend) Reclaim(img storage.Image, from string) error {
 		}
 	}
 	storage.Failpoint()
+	return b.endLoan(img, from)
+}
+
+// Abandon is like Reclaim, but leaves any content at the path, so the image no longer has any.
+func (b *Backend) Abandon(img storage.Image, from string) error {
+	loans.Lock()
+	defer loans.Unlock()
+	if b.Path(img) != from {
+		return nil
+	}
+	return b.endLoan(img, from)
+}
+
+func (b *Backend) endLoan(img storage.Image, from string) error {
 	tree.Evict(from)
+	tree.Evict(persist.GuardedDir(from))
 	tree.Evict(b.home(img))
 	return removeFile(filepath.Join(b.dir(img), loanLink))
 }

@@ -36,7 +36,11 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 	o := m.cfg.Owner(t.ID)
 	o.Job = t.Job // the allocation may be updated concurrently
 	if !t.Job.HasInstanceVolume(t.Group.GetName()) {
-		return hook.Result{}, hook.Transient(m.keepLent(o))
+		err := m.keepLent(o, t.Group)
+		if err == nil {
+			err = m.guardEphemeral(o, t.Group)
+		}
+		return hook.Result{}, hook.Transient(err)
 	}
 	r, err := m.resume(o, t)
 	if r == nil && err == nil {
@@ -46,14 +50,17 @@ func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) 
 }
 
 // keepLent is resume for an allocation whose group has become ephemeral while it ran.
-func (m *Manager) keepLent(o *Owner) error {
+func (m *Manager) keepLent(o *Owner, g *berthv1.Group) error {
 	if !o.Started {
 		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if r := m.load(o); r != nil && r.Volume != "" && m.volumes.Find(image(r.Volume)) == nil {
-		return m.volumes.Lend(image(r.Volume), m.dataDir(r.ID))
+		if err := m.volumes.Lend(image(r.Volume), m.dataDir(r.ID)); err != nil {
+			return err
+		}
+		return m.guardAgain(r.ID, g)
 	}
 	return nil
 }
@@ -64,7 +71,7 @@ func (m *Manager) resume(o *Owner, t *hook.Task) (*record, error) {
 	defer m.mu.Unlock()
 	r := m.load(o)
 	switch {
-	case r.Volume == "" && (m.hasData(r) || o.Started && !r.Attached): // from an earlier release, or from an ephemeral version
+	case r.Volume == "" && (m.hasData(r) || (o.Started || m.guarding(r.ID) && !t.Group.Leased()) && !r.Attached): // from an earlier release, or from an ephemeral version
 		if err := m.attachOwn(o, r); err != nil {
 			return nil, err
 		}
@@ -77,6 +84,9 @@ func (m *Manager) resume(o *Owner, t *hook.Task) (*record, error) {
 		if err := m.volumes.Lend(image(r.Volume), m.dataDir(r.ID)); err != nil {
 			return nil, err
 		}
+	}
+	if err := m.guardAgain(r.ID, t.Group); err != nil {
+		return nil, err
 	}
 	return r, m.checkLost(r, t)
 }
@@ -107,6 +117,9 @@ func (m *Manager) open(ctx context.Context, o *Owner, t *hook.Task) error {
 		return err
 	}
 	if err := t.Fault("disk taken"); err != nil {
+		return err
+	}
+	if err := m.guardVolume(o, t.Group); err != nil {
 		return err
 	}
 	emptied, err := m.prepareDisks(r, t, resp, !t.Group.GetStateful().GetStickyDisk() && !o.Started)
@@ -159,7 +172,7 @@ func (m *Manager) take(o *Owner, t *hook.Task, resp *berthv1.OpenInstanceVolumeR
 	}
 	data, img := m.dataDir(r.ID), image(x.GetId())
 	if r.Volume != "" && r.Volume != img.ID {
-		if err := m.volumes.Reclaim(image(r.Volume), data); err != nil {
+		if err := m.dropVolume(o, r); err != nil {
 			return nil, err
 		}
 	}
@@ -190,6 +203,18 @@ func (m *Manager) take(o *Owner, t *hook.Task, resp *berthv1.OpenInstanceVolumeR
 		return nil, err
 	}
 	return r, m.writeNote(r.note(o))
+}
+
+// dropVolume takes a volume away from an allocation that gets another. The caller holds m.mu.
+func (m *Manager) dropVolume(o *Owner, r *record) error {
+	img, data := image(r.Volume), m.dataDir(r.ID)
+	if o.Started && m.guarding(r.ID) { // the content was lost, and running tasks control whatever has taken its place
+		return m.volumes.Abandon(img, data)
+	}
+	if err := m.unguard(o, r); err != nil {
+		return err
+	}
+	return m.volumes.Reclaim(img, data)
 }
 
 // createDataDir creates an empty persistent directory, which tasks of any user can write to, unless
@@ -245,6 +270,9 @@ func (m *Manager) giveBack(o *Owner, r *record) error {
 			return err
 		}
 	}
+	if err := m.unguard(o, r); err != nil {
+		return err
+	}
 	return m.volumes.Reclaim(img, data)
 }
 
@@ -261,7 +289,7 @@ func (m *Manager) Release(o *Owner, collected bool) error {
 		defer m.ScheduleReport()
 	}
 	if r.Volume != "" {
-		if err := m.giveBack(o, r); err != nil || !isDir(m.dataDir(r.ID)) && len(m.strayDisks(r)) == 0 {
+		if err := m.giveBack(o, r); err != nil || !isDir(m.dataDir(r.ID)) && len(m.strayDisks(r)) == 0 && !m.hasGuardedDisks(r.ID) {
 			return err
 		}
 		r.Volume, r.Shared = "", nil // the volume has lost track of these files

@@ -65,7 +65,7 @@ func (m *manifest) update(data string, disks []berthv1.PersistentDisk) error {
 func (m *Manager) prepareDisks(r *record, t *hook.Task, resp *berthv1.OpenInstanceVolumeResponse, followSpec bool) (emptied []string, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	data := m.dataDir(r.ID)
+	data := m.diskRoot(r.ID)
 	if !isDir(data) || !followSpec && len(r.Disks) == 0 {
 		return nil, nil
 	}
@@ -99,7 +99,7 @@ func (m *Manager) prepareDisks(r *record, t *hook.Task, resp *berthv1.OpenInstan
 // applyImages moves disks to the bin if the spec no longer lists them or specifies another image.
 // The driver then creates new ones.
 func (m *Manager) applyImages(r *record, t *hook.Task, contents *manifest) error {
-	data := m.dataDir(r.ID)
+	data := m.diskRoot(r.ID)
 	for _, d := range slices.Concat(contents.Disks, r.unlistedDisks(data, contents)) {
 		if slices.ContainsFunc(r.Disks, d.Satisfies) {
 			continue
@@ -123,7 +123,7 @@ func (m *Manager) applyImages(r *record, t *hook.Task, contents *manifest) error
 // recycleDisk moves a disk from an allocation's volume to a new one in the bin, whose ID it returns. The ID is
 // empty if there is no such disk.
 func (m *Manager) recycleDisk(r *record, d *berthv1.InstanceDisk, reason string) (id string, _ error) {
-	dir := persist.DiskDir(m.dataDir(r.ID), d.GetTask())
+	dir := persist.DiskDir(m.diskRoot(r.ID), d.GetTask())
 	if !isDir(dir) || !persist.HasDisk(dir, d.GetName()) {
 		return "", nil
 	}
@@ -144,7 +144,7 @@ func (m *Manager) takeDisk(r *record, t *hook.Task, v *berthv1.Volume) (emptied 
 	if invalidName(disk) || !berthv1.ValidVolumeName(id) {
 		return false, problem.New(problem.Invalid, "", "invalid disk name %q", d.GetName())
 	}
-	from, to := m.volumes.Path(image(id)), persist.DiskDir(m.dataDir(r.ID), disk.Task)
+	from, to := m.volumes.Path(image(id)), persist.DiskDir(m.diskRoot(r.ID), disk.Task)
 	switch {
 	case !exists(from): // an earlier attempt has taken it, or it is lost
 		return persist.HasDisk(to, disk.Name), nil
@@ -178,7 +178,7 @@ func sameDisk(a, b, disk string) bool {
 func (m *Manager) collectReplaced(r *record) error {
 	dirs := m.strayDisks(r)
 	for _, d := range r.Disks {
-		if dir := persist.DiskDir(m.dataDir(r.ID), d.Task); isDir(m.dataDir(r.ID)) && isDir(dir) {
+		if dir := persist.DiskDir(m.diskRoot(r.ID), d.Task); isDir(m.diskRoot(r.ID)) && isDir(dir) {
 			dirs[d.Task] = dir
 		}
 	}

@@ -5,6 +5,7 @@
 // Paths, relative to the agent's data directory:
 //
 //	allocs/<id>/shared/data    the content of the allocation's volume
+//	allocs/<id>/vms            its VMs' directories, while tasks could change them there (guard.go)
 //	private/<id>/disks.json    the allocation's record
 //
 // Each volume has a note next to its content, from which the servers can record it again.

@@ -147,7 +147,7 @@ func (m *Manager) Holds(o *Owner) bool {
 }
 
 func (m *Manager) hasData(r *record) bool {
-	return exists(m.dataDir(r.ID)) || exists(m.restoreDir(r.ID)) || len(m.strayDisks(r)) > 0
+	return exists(m.dataDir(r.ID)) || exists(m.restoreDir(r.ID)) || len(m.strayDisks(r)) > 0 || m.hasGuardedDisks(r.ID)
 }
 
 // Home returns drivers.Dirs.Home for a task on shared storage, once Setup has succeeded. The result does not depend on

@@ -80,7 +80,7 @@ func (r *record) adoptRenamedTask(data string) error {
 // lostDisks returns the allocation's local disks whose files have disappeared.
 func (m *Manager) lostDisks(r *record) []berthv1.PersistentDisk {
 	return slices.DeleteFunc(r.localDisks(), func(d berthv1.PersistentDisk) bool {
-		return !persist.IsLost(persist.DiskDir(m.dataDir(r.ID), d.Task), d.Name)
+		return !persist.IsLost(persist.DiskDir(m.diskRoot(r.ID), d.Task), d.Name)
 	})
 }
 
@@ -88,7 +88,7 @@ func (m *Manager) lostDisks(r *record) []berthv1.PersistentDisk {
 // allowed that.
 func (m *Manager) checkLost(r *record, t *hook.Task) error {
 	for _, d := range m.lostDisks(r) {
-		dir := persist.DiskDir(m.dataDir(r.ID), d.Task)
+		dir := persist.DiskDir(m.diskRoot(r.ID), d.Task)
 		if !r.Recreate {
 			return fmt.Errorf("disk %q existed, but its file is missing from %s; put it back, or run berth alloc start-empty %s", d.Name, dir, t.ID)
 		}

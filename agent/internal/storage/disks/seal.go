@@ -17,6 +17,9 @@ import (
 // terminates.
 func (m *Manager) strayDisks(r *record) map[string]string {
 	found := map[string]string{}
+	if persist.IsGuarded(m.dataDir(r.ID)) { // its VMs have never used such a directory
+		return found
+	}
 	tasks := filepath.Join(m.allocDir(r.ID), "tasks")
 	for _, task := range subdirs(tasks) {
 		dir := persist.TaskDiskDir(filepath.Join(tasks, task))
@@ -37,7 +40,10 @@ func (m *Manager) strayDisks(r *record) map[string]string {
 // seal makes the persistent directory of a terminated allocation self-contained, so that it can be
 // used by another. It is idempotent. The caller holds m.mu.
 func (m *Manager) seal(o *Owner, r *record) error {
-	data := m.dataDir(r.ID)
+	data := m.diskRoot(r.ID)
+	if data != m.dataDir(r.ID) && !m.guarding(r.ID) { // guard or unguard was interrupted
+		return nil
+	}
 	for task, dir := range m.strayDisks(r) {
 		if err := m.adoptStray(r, task, dir); err != nil {
 			return err

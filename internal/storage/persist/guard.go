@@ -1,0 +1,54 @@
+package persist
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/berthd/berth/internal/lib/atomicfile"
+)
+
+// GuardedName is the base name of GuardedDir.
+const GuardedName = "vms"
+
+// GuardedDir returns the directory that holds an allocation's DiskDirs if its tasks could change them in its persistent
+// directory, ALLOC/shared/data. No task can reach it. The agent creates it before the first task starts.
+func GuardedDir(data string) string { return filepath.Join(data, "..", "..", GuardedName) }
+
+// IsGuarded reports whether the allocation with a persistent directory, which need not exist, has a GuardedDir.
+func IsGuarded(data string) bool {
+	_, err := os.Lstat(GuardedDir(data))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// DiskRoot returns the parent of the DiskDirs of the allocation with a persistent directory.
+func DiskRoot(data string) string {
+	if IsGuarded(data) {
+		return GuardedDir(data)
+	}
+	return data
+}
+
+// UntrustedMarker returns the file that marks a directory with the name of a DiskDir as written by tasks.
+func UntrustedMarker(dir string) string { return filepath.Join(dir, ".berth-untrusted") }
+
+// IsUntrusted reports whether a directory has an UntrustedMarker.
+func IsUntrusted(dir string) bool {
+	_, err := os.Lstat(UntrustedMarker(dir))
+	return err == nil
+}
+
+// MarkUntrusted creates the UntrustedMarker of a directory that no running task can reach.
+func MarkUntrusted(dir string) error { return Mark(UntrustedMarker(dir)) }
+
+// Mark durably creates an empty file, unless the path exists. It does not follow a symbolic link at path.
+func Mark(path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), atomicfile.Sync(filepath.Dir(path)))
+}
