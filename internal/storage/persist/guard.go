@@ -42,6 +42,17 @@ func IsUntrusted(dir string) bool {
 // MarkUntrusted creates the UntrustedMarker of a directory that no running task can reach.
 func MarkUntrusted(dir string) error { return Mark(UntrustedMarker(dir)) }
 
+// MarkAllUntrusted calls MarkUntrusted for each directory in data that has the name of a DiskDir.
+func MarkAllUntrusted(data string) error {
+	entries, err := os.ReadDir(data)
+	for _, e := range entries {
+		if e.IsDir() && IsDiskDir(e.Name()) {
+			err = errors.Join(err, MarkUntrusted(filepath.Join(data, e.Name())))
+		}
+	}
+	return err
+}
+
 // Mark durably creates an empty file, unless the path exists. It does not follow a symbolic link at path.
 func Mark(path string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)

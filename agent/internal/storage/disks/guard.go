@@ -192,7 +192,7 @@ func (m *Manager) unguard(o *Owner, r *record) error {
 	}
 	if !persist.IsGuarded(data) {
 		if g := o.Job.GroupNamed(r.Group); g != nil && o.Started && !hasVM(g) { // it was ephemeral, or an earlier release started it
-			return m.markUntrusted(data, nil)
+			return persist.MarkAllUntrusted(data)
 		}
 		return nil
 	}
@@ -207,18 +207,15 @@ func (m *Manager) unguard(o *Owner, r *record) error {
 	return moveEntries(guarded, data, names)
 }
 
-// markUntrusted marks the directories in data that have the name of a VM's, and renames the entries with a reserved name.
+// markUntrusted renames the entries of data that have a reserved name, and marks the other directories that have the name of a VM's.
 func (m *Manager) markUntrusted(data string, reserved []string) error {
 	names, err := diskDirNames(data)
 	for _, name := range names {
-		switch path := filepath.Join(data, name); {
-		case slices.Contains(reserved, name):
-			to := filepath.Join(data, "renamed-"+uuid.NewString())
-			m.cfg.Log.Warn("renaming a task's file that has the name of a VM's directory", "from", path, "to", to)
-			err = errors.Join(err, persist.Move(path, to))
-		case isDir(path):
-			err = errors.Join(err, persist.MarkUntrusted(path))
+		if slices.Contains(reserved, name) {
+			from, to := filepath.Join(data, name), filepath.Join(data, "renamed-"+uuid.NewString())
+			m.cfg.Log.Warn("renaming a task's file that has the name of a VM's directory", "from", from, "to", to)
+			err = errors.Join(err, persist.Move(from, to))
 		}
 	}
-	return err
+	return errors.Join(err, persist.MarkAllUntrusted(data))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/agent/internal/storage/extents"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/storage/backup"
+	"github.com/berthd/berth/internal/storage/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -172,7 +173,10 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 			}
 		}
 		if !v.isDisk() {
-			return found.RestoreDir(ctx, path)
+			if err := found.RestoreDir(ctx, path); err != nil || v.state.GetInstance() == nil {
+				return err
+			}
+			return persist.MarkAllUntrusted(path) // tasks wrote every file of a sticky disk's backup
 		}
 		x := &member{volume: v}
 		reportTo(stream, []*member{x})
