@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/testkit/suite"
 )
 
@@ -28,7 +29,7 @@ func sharedStorage(t *testing.T) string {
 // sharedTask returns a task with disks on the storage. All such tasks are the same instance.
 func (f *fixture) sharedTask(dir, node string, config drivertest.Config) *drivers.Task {
 	t := f.task(qemutest.With(config, drivertest.Config{"storage": "fast"}))
-	t.Dirs.Storage, t.Dirs.Place = map[string]string{"fast": dir}, storage.Place("default", "db", "db", 0, "vm")
+	t.Dirs.Storage, t.Dirs.Place = map[string]string{"fast": dir}, persist.Place("default", "db", "db", 0, "vm")
 	t.Env = map[string]string{"BERTH_NODE_NAME": node}
 	return t
 }

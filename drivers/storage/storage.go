@@ -2,7 +2,7 @@
 // CephFS or GlusterFS. A storage has the same name on all hosts, and a marker file (MarkFile) that
 // distinguishes it from an empty mount point.
 //
-// Each task has one directory per storage (drivers.Dirs.Home, or Place if an earlier release created it), so
+// Each task has one directory per storage (drivers.Dirs.Home, or persist.Place if an earlier release created it), so
 // that its replacement finds it on any host. The directory is used under a lease (package lease).
 package storage
 
@@ -11,10 +11,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/berthd/berth/drivers/lease"
@@ -60,16 +58,4 @@ func Open(dir, name string) (time.Duration, error) {
 		return unavailable(fmt.Sprintf("use a duration from %s to %s", lease.MinTerm, lease.MaxTerm), "%s: invalid lease term %q", path, m.Lease)
 	}
 	return term, nil
-}
-
-// Place returns a task's directory relative to any storage. Characters that are special in paths
-// are escaped.
-func Place(namespace, job, group string, index uint32, task string) string {
-	parts := []string{namespace, job, fmt.Sprintf("%s.%d", group, index), task}
-	for i, part := range parts {
-		if parts[i] = url.PathEscape(part); strings.Trim(part, ".") == "" {
-			parts[i] = "%2E" + part
-		}
-	}
-	return filepath.Join(parts...)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/agent/internal/core/inventory"
 	"github.com/berthd/berth/agent/internal/workload/interactive"
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/storage"
 	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/workload/placeholder"
 	"github.com/berthd/berth/internal/workload/unixuser"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -122,7 +122,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		t.User = fmt.Sprintf("%d:%d", u.GetUid(), u.GetGid())
 	}
 	s.unpinSimulated(t)
-	t.Dirs.Place = storage.Place(tenancy.Scope(t.Namespace, t.NamespaceID), t.Job, t.Group, s.alloc.GetIndex(), t.Name)
+	t.Dirs.Place = persist.Place(tenancy.Scope(t.Namespace, t.NamespaceID), t.Job, t.Group, s.alloc.GetIndex(), t.Name)
 	if t.Resources == nil {
 		t.Resources = &berthv1.Resources{}
 	}

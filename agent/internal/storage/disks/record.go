@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/berthd/berth/drivers/storage"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/internal/storage/persist"
@@ -75,7 +74,7 @@ func (r *record) describe(o *Owner) {
 	}
 	for _, t := range g.GetTasks() { // an earlier release has started the allocation, with these paths
 		if name := t.SharedStorage(); name != "" {
-			place := storage.Place(tenancy.Scope(r.Namespace, r.NamespaceID), r.Job, r.Group, r.Index, t.GetName())
+			place := persist.Place(tenancy.Scope(r.Namespace, r.NamespaceID), r.Job, r.Group, r.Index, t.GetName())
 			r.Shared = append(r.Shared, sharedDir{name, place, r.ID, t.GetName()})
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/drivers/storage"
 	"github.com/berthd/berth/internal/security/tenancy"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -173,7 +173,7 @@ func addSharedDirectories(view *state.View, v *berthv1.Volume, a, earlier *berth
 			d = proto.CloneOf(recorded[known])
 		case earlier != nil && volumerules.GroupOf(view, earlier).TaskNamed(t.GetName()).SharedStorage() == d.GetStorage():
 			scope := tenancy.Scope(a.GetNamespace(), view.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion()).GetNamespaceId())
-			d.Path, d.Holder = storage.Place(scope, a.GetJob(), a.GetGroup(), a.GetIndex(), t.GetName()), a.GetId()
+			d.Path, d.Holder = persist.Place(scope, a.GetJob(), a.GetGroup(), a.GetIndex(), t.GetName()), a.GetId()
 		default:
 			if err := checkAgentsOf(view, d.GetStorage()); err != nil {
 				return err
