@@ -60,6 +60,8 @@ func describeItem(ctx context.Context, c *client.Client, id string) string {
 			return fmt.Sprintf("VM %s with its volumes (%s)", d.GetVm(), disksOf(d))
 		case d.GetVolume() != "":
 			return "volume " + d.GetVolume()
+		case d.GetJob() != "":
+			return fmt.Sprintf("the data of %s.%s[%d] (%s)", d.GetJob(), d.GetGroup(), d.GetIndex(), d.GetReason())
 		}
 	}
 	return id

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,7 +18,7 @@ func chargeJobDisks(_ context.Context, s *feature.Submission) error {
 		return nil
 	}
 	sizes := volumerules.DiskSizes(s.View, s.Job, s.Stored())
-	if len(sizes)+len(s.Job.GetVmDiskMib()) == 0 {
+	if len(sizes)+len(s.Job.GetVmDiskMib()) == 0 && !slices.ContainsFunc(s.Job.GetGroups(), (*berthv1.Group).HasStickyFiles) {
 		return nil
 	}
 	s.Job = proto.CloneOf(s.Job)

@@ -70,6 +70,10 @@ func Receives(view *state.View, a *berthv1.Alloc) bool {
 	return a.GetIncoming() && !handedOver(view, a)
 }
 
+// ReasonLeftBehind marks data that a node has reported after its instance continued without it. Nobody has given up
+// that data, so it does not expire.
+const ReasonLeftBehind = "the instance continued without it"
+
 // Settle returns the record that an instance's volume should have, which is v if nothing changes. It returns nil if
 // the record should be removed, because its data was on a removed node. That node reports the data if it returns.
 func (x *Index) Settle(v *berthv1.Volume, now time.Time) *berthv1.Volume {
@@ -106,10 +110,15 @@ func (x *Index) Settle(v *berthv1.Volume, now time.Time) *berthv1.Volume {
 		i.Reason = reasonOf(owner)
 		volumerules.Recycle(next, now, claim.Until)
 	case volumerules.Deleted(v):
+	case i.GetReason() == ReasonLeftBehind:
+		volumerules.Recycle(next, now, time.Time{})
 	case v.GetNodeId() != "" && volumerules.Silent(node): // the retention starts when the data can be restored
 	default:
 		if i.GetReason() == "" {
 			i.Reason = reasonOf(owner)
+		}
+		if owner != nil && x.view.Job(v.GetNamespace(), i.GetJob()).GetPurge() { // the allocation says only that the job was stopped
+			i.Reason = reasonOf(nil)
 		}
 		volumerules.Recycle(next, now, now.Add(volumerules.Retention(next)))
 	}

@@ -50,6 +50,7 @@ func TestSettle(t *testing.T) {
 		orphaned(v)
 		v.State.Instance.Disk = &berthv1.InstanceDisk{Name: "root", Restoring: true}
 	}
+	leftBehind := func(v *berthv1.Volume) { v.State.Instance.Reason = ReasonLeftBehind }
 	keptOld := func(a *berthv1.Alloc) { ran(a); a.DesiredReason = ReasonKeptOld }
 	a, old := volume("a", 1, "n1"), alloc(1, "n1", ran)
 	// The first item is the volume.
@@ -69,7 +70,7 @@ func TestSettle(t *testing.T) {
 		"stopped with a retention":    {[]any{a, threeHours, stopped, old}, "bin for 120m: the allocation ended"},
 		"scaled down":                 {[]any{a, scaledDown, old}, "bin for 10020m: the allocation ended"},
 		"scaled up again":             {[]any{volume("a", 1, "n1", recycled), old}, "1 on n1"},
-		"being purged":                {[]any{a, purged, old}, week + "the allocation ended"},
+		"being purged":                {[]any{a, purged, old}, week + "the job was purged"},
 		"purged":                      {[]any{a}, week + "the job was purged"},
 		"purged with a retention":     {[]any{volume("a", 1, "n1", oneHour)}, "bin for 60m: the job was purged"},
 		"purged on a silent node":     {[]any{a, down}, "1 on n1"},
@@ -77,6 +78,7 @@ func TestSettle(t *testing.T) {
 		"purged during a move":        {[]any{volume("a", 1, "n1", moving)}, "1 on n1"},
 		"expiry is not extended":      {[]any{volume("a", 1, "n1", recycled)}, "bin for 1m: "},
 		"orphan":                      {[]any{volume("a", 1, "n1", orphaned)}, "bin without expiry"},
+		"left behind":                 {[]any{volume("a", 1, "n1", leftBehind), old, alloc(2, "n2", running)}, "bin without expiry"},
 		"discarded":                   {[]any{volume("a", 1, "n1", discarded), stopped, old}, "destroyed"},
 		"discarded orphan":            {[]any{volume("a", 1, "n1", orphaned, discarded)}, "destroyed"},
 		"discarded while it runs":     {[]any{volume("a", 1, "n1", open, discarded), purged, alloc(1, "n1", running)}, "1 on n1, writer 1"},
@@ -92,7 +94,7 @@ func TestSettle(t *testing.T) {
 		"unfinished migration": {
 			[]any{volume("b", 2, "n2"), alloc(1, "n1", running), alloc(2, "n2", incoming, ended)}, week + "possibly incomplete: a live migration did not finish",
 		},
-		"finished migration":          {[]any{volume("b", 2, "n2"), purged, alloc(2, "n2", incoming, ran)}, week + "the allocation ended"},
+		"finished migration":          {[]any{volume("b", 2, "n2"), scaledDown, alloc(2, "n2", incoming, ran)}, "bin for 10020m: the allocation ended"},
 		"disk awaits its restore":     {[]any{volume("b", 1, "n1", restoring), old}, "bin without expiry"},
 		"job of a restore is purged":  {[]any{volume("b", 1, "n1", restoring), purged, old}, week},
 		"shared storage":              {[]any{volume("a", 1, ""), leased, down, old}, "1 on local"},

@@ -185,11 +185,29 @@ func countsWithJob(s State, job *berthv1.Job, d *berthv1.RetainedDisk) bool {
 		owner != nil && !owner.GetCanary() && uint64(d.GetIndex()) < instancesWithDisks(s, job, g)
 }
 
-// CheckJobDisks returns an error if the VM disks that job adds to those of stored, which may be nil, exceed the
+// stickyDisks returns the number of a job's sticky disks with files of tasks. job may be nil.
+func stickyDisks(s State, job *berthv1.Job) (n uint64) {
+	for _, g := range job.GetGroups() {
+		if g.HasStickyFiles() {
+			n += instancesWithDisks(s, job, g)
+		}
+	}
+	return n
+}
+
+// CheckJobDisks returns an error if the disks that job adds to those of stored, which may be nil, exceed the
 // namespace's quota. A job that adds none is accepted even if the namespace is above its quota.
 func CheckJobDisks(s State, job, stored *berthv1.Job) error {
+	if s.FeatureLevel() < JobDiskLevel {
+		return nil
+	}
+	if stickyDisks(s, job) > stickyDisks(s, stored) { // they count with their usage, so they need only some room
+		if err := checkQuota(s, job.GetNamespace(), 1); err != nil {
+			return problem.New(problem.Exhausted, "job.groups", "the job's new sticky disks do not fit: %s", problem.From(err).Reason).WithRemedy("%s", problem.From(err).Remedy)
+		}
+	}
 	after := jobDisks(s, job)
-	if len(after) == 0 || s.FeatureLevel() < JobDiskLevel {
+	if len(after) == 0 {
 		return nil
 	}
 	before, namespace := jobDisks(s, stored), job.GetNamespace()

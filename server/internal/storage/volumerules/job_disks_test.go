@@ -83,6 +83,29 @@ func TestJobDisksAboveTheQuotaKeepRunning(t *testing.T) {
 	}
 }
 
+func TestStickyDisksNeedRoomInTheQuota(t *testing.T) {
+	sticky := func(count uint32) *berthv1.Job {
+		return &berthv1.Job{Namespace: "small", Name: "files", Groups: []*berthv1.Group{
+			{Name: "g", Count: &count, Stateful: &berthv1.Stateful{StickyDisk: true}, Tasks: []*berthv1.Task{{Name: "t", Driver: "exec"}}},
+		}}
+	}
+	full := world(vmJob(t, "db", "", "", blank("500MiB")))
+	for what, c := range map[string]struct {
+		s           State
+		job, stored *berthv1.Job
+		refused     bool
+	}{
+		"below the quota":  {world(), sticky(1), nil, false},
+		"a new job":        {full, sticky(1), nil, true},
+		"another instance": {full, sticky(2), sticky(1), true},
+		"an update":        {full, sticky(1), sticky(1), false},
+	} {
+		if err := CheckJobDisks(c.s, c.job, c.stored); problem.Is(err, problem.Exhausted) != c.refused {
+			t.Errorf("%s: got %v", what, err)
+		}
+	}
+}
+
 func TestJobDisksNeverShrink(t *testing.T) {
 	image := &berthv1.Image{Name: "sparse", Digest: "sha256:1", VirtualSize: 70 << 20}
 	stored := vmJob(t, "db", "", "", "image = \"sparse\"\ndisk \"data\" { size = \"20MiB\" }")

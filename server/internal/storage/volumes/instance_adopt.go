@@ -154,6 +154,9 @@ func recordOfFound(view *state.View, node *berthv1.Node, found *berthv1.FoundIns
 		if i.CopiedTo = copiedTo; !a.Ended() && found.GetLocal() {
 			v.State.Writers = []*berthv1.VolumeWriter{{NodeId: node.GetId(), AllocId: a.GetId()}}
 		}
+		if leftBehind(view, a, found) {
+			i.Reason = lineage.ReasonLeftBehind
+		}
 		volumerules.NameInstanceVolume(view, v)
 		return v
 	}
@@ -170,4 +173,11 @@ func recordOfFound(view *state.View, node *berthv1.Node, found *berthv1.FoundIns
 		v.Namespace = tenancy.Retired(found.GetNamespace())
 	}
 	return v
+}
+
+// leftBehind reports whether an instance has continued without the reported data of its allocation, as after the
+// removal of the node.
+func leftBehind(view *state.View, a *berthv1.Alloc, found *berthv1.FoundInstanceVolume) bool {
+	disposable := found.GetExpireTime() != nil || found.GetProvisional() || found.GetInstance().GetCopiedTo() != "" || a.MovedTo() != ""
+	return !disposable && a.Terminal() && lineage.NewIndex(view).Claim(a).Head == nil
 }

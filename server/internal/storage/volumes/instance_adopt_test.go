@@ -12,6 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/lineage"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 type report = berthv1.FoundInstanceVolume
@@ -75,6 +77,18 @@ func TestAdoptInstanceVolumes(t *testing.T) {
 				f.want(c.want)
 			}
 		})
+	}
+}
+
+func TestDataOfARemovedNodeIsMarkedAsLeftBehind(t *testing.T) {
+	for successor, want := range map[berthv1.Alloc_Status]string{berthv1.Alloc_running: lineage.ReasonLeftBehind, berthv1.Alloc_pending: ""} {
+		f := newInstances(t, "")
+		f.place(1, "n1", berthv1.Alloc_lost)
+		f.place(2, "n2", successor)
+		f.adopt("n1", found("a", 1))
+		if got := volumerules.InstanceOf(f.volumes()[0]).GetReason(); got != want {
+			t.Errorf("with a %s successor, the reason is %q, want %q", successor, got, want)
+		}
 	}
 }
 
