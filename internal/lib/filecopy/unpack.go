@@ -158,12 +158,17 @@ func staysInside(name, target string) bool {
 func dirMode(h *tar.Header) fs.FileMode { return fs.FileMode(h.Mode).Perm() | 0o700 }
 
 func writeFile(root *os.Root, name string, h *tar.Header, content io.Reader) error {
-	return replace(root, name, func(temp string) error {
-		f, err := root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fs.FileMode(h.Mode).Perm())
-		if err != nil {
-			return err
+	return replace(root, name, func(temp string) (err error) {
+		mode := fs.FileMode(h.Mode).Perm()
+		f, link := createUnnamed(root, path.Dir(name), mode)
+		if f == nil {
+			if f, err = root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode); err != nil {
+				return err
+			}
 		}
-		_, err = io.Copy(f, content)
+		if _, err = io.Copy(f, content); err == nil && link != nil {
+			err = link(temp)
+		}
 		if err = errors.Join(err, f.Close()); err != nil {
 			return err
 		}

@@ -1,0 +1,13 @@
+//go:build !linux
+
+package filecopy
+
+import (
+	"io/fs"
+	"os"
+)
+
+// createUnnamed returns nil, because only Linux can give a name to an unnamed file.
+func createUnnamed(*os.Root, string, fs.FileMode) (f *os.File, link func(name string) error) {
+	return nil, nil
+}
