@@ -53,7 +53,7 @@ type Change struct {
 	err, refused error
 	// step writes a resource. It may be nil.
 	step *step
-	// late is set if the servers can judge the object only by what installations or jobs will become. It
+	// late is set if the servers can judge the object only by what installations, jobs or rules will become. It
 	// is validated when it is written, after the others.
 	late bool
 }

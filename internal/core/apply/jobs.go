@@ -130,8 +130,7 @@ func (h jobs) plan(ctx context.Context, c *Change, p *Plan) error {
 	}
 	namespace := ID{Kind: "namespace", Name: c.Namespace}
 	// The servers judge the job by objects that this plan has yet to write. They check it again then.
-	if c.Unbuilt || problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) ||
-		problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(namespace) != nil || p.changesKind(workloadkind.AdmissionWebhook.Name)) ||
+	if c.Unbuilt || problem.Is(err, problem.NotFound) && slices.ContainsFunc(append(c.references(), namespace), p.creates) || p.outdatesDenial(c, err) ||
 		problem.Is(err, problem.Invalid) && p.changesKind(workloadkind.Sidecar.Name) || p.outdatesCount(c, err) || p.awaitsNetwork(c, err) {
 		c.Diff, c.Warnings, err = jobspec.Diff(live.WithoutInjected(), admitted), jobspec.Warnings(job), h.validate(ctx, job)
 	} else if newLimits && live != nil && len(c.Diff) == 0 {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/network/networkkind"
+	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -20,14 +22,20 @@ func (p *Plan) awaitsInstallation(c *Change, err error) bool {
 	return problem.Is(err, problem.NotFound) || err == nil && slices.ContainsFunc(c.references(), func(id ID) bool { return p.byID[id] != nil && p.byID[id].late })
 }
 
-// deferToJobs makes the changes late for which awaitsJobs is true, and reports whether there are any.
-func (p *Plan) deferToJobs() (found bool) {
+// deferRefused makes the changes late that were refused by something that the plan changes, and reports whether there are any.
+func (p *Plan) deferRefused() (found bool) {
 	for _, c := range p.Changes {
-		if p.awaitsJobs(c) {
+		if p.awaitsJobs(c) || p.awaitsRules(c) {
 			c.late, c.refused, found = true, nil, true
 		}
 	}
 	return found
+}
+
+// awaitsRules reports whether a VM was refused by a policy, a quota or a pool that is about to change.
+func (p *Plan) awaitsRules(c *Change) bool {
+	return c.Kind == vmkind.VM.Name && (p.outdatesDenial(c, c.refused) ||
+		problem.Is(c.refused, problem.Exhausted) && (p.changesQuota(c.Namespace) || p.changesLimits(c.Namespace) || p.changesKind(storagekind.StoragePool.Name)))
 }
 
 // awaitsJobs reports whether a resource's addresses were refused by the networks of jobs that are about to change.

@@ -6,7 +6,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/image/imagekind"
 	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/workload/workloadkind"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -26,6 +28,18 @@ func (p *Plan) limits(namespace string) *berthv1.Limits {
 func (p *Plan) outdatesCount(c *Change, err error) bool {
 	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == "namespace" &&
 		(p.changesLimits(c.Namespace) || p.checkIn(c.Namespace) != c.Namespace)
+}
+
+// outdatesDenial reports whether err denies a workload, and earlier changes write rules that may allow it.
+func (p *Plan) outdatesDenial(c *Change, err error) bool {
+	return problem.Is(err, problem.Denied) && (p.changesLimits(c.Namespace) || p.pending(ID{Kind: "namespace", Name: c.Namespace}) != nil ||
+		p.changesKind(workloadkind.AdmissionWebhook.Name) || p.changesKind(imagekind.ImagePolicy.Name))
+}
+
+// changesQuota reports whether an earlier change writes another quota for an existing namespace.
+func (p *Plan) changesQuota(namespace string) bool {
+	c := p.pending(ID{Kind: "namespace", Name: namespace})
+	return c != nil && c.Live != nil && !proto.Equal(c.Live.Spec.(*berthv1.NamespaceManifest).GetQuota(), c.spec.(*berthv1.NamespaceManifest).GetQuota())
 }
 
 // changesLimits reports whether an earlier change writes limits that can apply to a namespace.

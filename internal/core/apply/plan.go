@@ -72,7 +72,7 @@ func (c *Cluster) Plan(ctx context.Context, changes []*Change, obsolete ...*Obje
 		}
 		p.byID[change.ID] = change
 	}
-	for again := true; again; again = p.deferToJobs() {
+	for again := true; again; again = p.deferRefused() {
 		p.follow(nil)
 		if err := c.sequence(ctx, p, obsolete); err != nil {
 			return nil, err

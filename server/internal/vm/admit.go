@@ -216,14 +216,19 @@ func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definiti
 	if slices.EqualFunc(d.resolved.GetDisks(), load(w.Stored).resolved.GetDisks(), func(a, b *berthv1.VMOwnedDisk) bool { return proto.Equal(a, b) }) {
 		return nil // a disk that is stuck must not prevent other changes
 	}
-	all := &withVolumes{View: w.View}
+	earlier := tallyOf(w)
+	all := &withVolumes{View: w.View, changed: slices.Clone(earlier.volumes)}
 	all.returning, _ = ctx.Value(returningKey{}).([]string)
 	for r := range w.View.Resources(vmkind.VM.Name, d.r.GetNamespace()) {
 		if r.GetName() != d.r.GetName() && r.GetDeleteTime() == nil && r.GetStatus().GetObservedGeneration() != r.GetGeneration() {
 			_, _ = load(r).planVolumes(all) // the controller has yet to create them, and reports their errors
 		}
 	}
+	others := len(all.changed)
 	_, err := d.planVolumes(all)
+	if err == nil {
+		earlier.volumes = append(earlier.volumes, all.changed[others:]...)
+	}
 	for _, disk := range d.resolved.GetDisks() {
 		v := d.volume(w.View, disk.GetName())
 		if pool := disk.GetVolume().GetPool(); err == nil && v != nil && v.GetSpec().GetPool() != pool {
@@ -251,7 +256,8 @@ func (d definition) use(view *state.View, off bool) (u scheduler.Use) {
 	return u
 }
 
-// checkQuota refuses a VM whose growth exceeds the namespace's quota. VMs that are not placed yet count as used.
+// checkQuota refuses a VM whose growth exceeds the namespace's quota. VMs that are not placed yet count as used,
+// and so do the earlier ones of the same request.
 func checkQuota(w *feature.Write, d definition) error {
 	view, name := w.View, d.r.GetNamespace()
 	quota := projectpolicy.Of(view, name).Quota()
@@ -275,6 +281,8 @@ func checkQuota(w *feature.Write, d definition) error {
 			ledger.HoldUse(name, "", new(other.use(view, other.startsStopped())))
 		}
 	}
+	earlier := tallyOf(w).use[name]
+	ledger.HoldUse(name, "", &earlier)
 	old, a := load(w.Stored), d.alloc(view)
 	wasOff := a != nil && a.PoweredOff() || a == nil && old.startsStopped()
 	off := d.spec.GetPower() == berthv1.VMStopped || a == nil && d.startsStopped() || wasOff && a != nil && d.spec.GetPower() == ""
@@ -297,6 +305,8 @@ func checkQuota(w *feature.Write, d definition) error {
 	if reason := ledger.OverUse(name, &more); reason != "" {
 		return problem.New(problem.Exhausted, "size", "%s", reason).WithRemedy("choose a smaller size, stop other VMs or jobs, or ask an operator to raise the quota")
 	}
+	earlier.Add(more)
+	tallyOf(w).use[name] = earlier
 	return nil
 }
 

@@ -25,13 +25,15 @@ type batch struct {
 	index map[*berthv1.ResourceChanged]uint32
 	refs  []*berthv1.ResourceRef
 	keys  map[string]bool
+	// tally is feature.Write.Tally.
+	tally map[string]any
 }
 
 func newBatch(sets, deletions int) (*batch, error) {
 	if max(sets, deletions) > maxPlanned {
 		return nil, problem.New(problem.Invalid, "sets", "the request has more than %d sets or deletions", maxPlanned).WithRemedy("split it")
 	}
-	return &batch{index: map[*berthv1.ResourceChanged]uint32{}, keys: map[string]bool{}}, nil
+	return &batch{index: map[*berthv1.ResourceChanged]uint32{}, keys: map[string]bool{}, tally: map[string]any{}}, nil
 }
 
 func (b *batch) add(i int, c *berthv1.ResourceChanged) error {
@@ -115,7 +117,7 @@ func (s resourceService) PlanResources(ctx context.Context, q *berthv1.PlanResou
 	for i, change := range sets {
 		err := refused[i]
 		if err == nil {
-			_, err = s.resolve(ctx, view, change, amongAll(usedBy(change)), true)
+			_, err = s.resolve(ctx, view, change, amongAll(usedBy(change)), b.tally, true)
 		}
 		if err != nil {
 			resp.Problems[b.index[change]] = problem.From(err).Proto()
@@ -196,7 +198,7 @@ func (s resourceService) ChangeResources(ctx context.Context, q *berthv1.ChangeR
 		return nil, err
 	}
 	for _, change := range changes {
-		if _, err := s.resolve(ctx, view, change, nil, false); err != nil {
+		if _, err := s.resolve(ctx, view, change, nil, b.tally, false); err != nil {
 			return nil, err
 		}
 	}

@@ -65,7 +65,10 @@ type Write struct {
 	Stored, Next *berthv1.Resource
 	// Planned lists the resources that Next uses and that do not exist yet.
 	Planned []*berthv1.ResourceRef
-	DryRun  bool
+	// Tally is shared by the writes of one request, and may be nil. A kind records in it, under its name, what the
+	// earlier writes will use.
+	Tally  map[string]any
+	DryRun bool
 	// Warnings and Restarts are as in SetResourceResponse.
 	Warnings []string
 	Restarts bool
