@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/program"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -97,7 +98,7 @@ func (a *app) checkBMC(ctx context.Context, check BMCChecker, f *checkFlags, arg
 	}
 	var ca []byte
 	if f.caFile != "" {
-		if ca, err = os.ReadFile(f.caFile); err != nil {
+		if ca, err = smallfile.Read(f.caFile, smallfile.MaxText); err != nil {
 			return nil, problem.New(problem.Invalid, "-bmc-ca-file", "cannot read %s: %w", f.caFile, ui.PathCause(err))
 		}
 	}

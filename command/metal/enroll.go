@@ -176,13 +176,9 @@ func (a *app) bmcPassword(file string, prompt bool) (string, error) {
 	case file == "":
 		return "", nil
 	}
-	const limit = 1024
-	data, err := a.ReadInput(file, limit+1)
+	data, err := a.ReadInput(file, 1024)
 	if err != nil {
 		return "", problem.New(problem.Invalid, "-password-file", "cannot read %s: %w", file, ui.PathCause(err))
-	}
-	if len(data) > limit {
-		return "", problem.New(problem.Invalid, "-password-file", "the password exceeds %d bytes", limit)
 	}
 	return strings.TrimRight(string(data), "\r\n"), nil
 }

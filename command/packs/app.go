@@ -2,8 +2,6 @@
 package packs
 
 import (
-	"io"
-	"os"
 	"strings"
 	"unicode/utf8"
 
@@ -104,21 +102,9 @@ func pairs(flag string, args []string) (map[string]string, error) {
 
 // readText reads a file, or standard input for "-", without a byte order mark.
 func (a *app) readText(path string) (string, error) {
-	in := a.In
-	if path != "-" {
-		f, err := os.Open(path)
-		if err != nil {
-			return "", problem.New(problem.Invalid, path, "cannot read the file: %w", ui.PathCause(err))
-		}
-		defer f.Close()
-		in = f
-	}
-	data, err := io.ReadAll(io.LimitReader(in, pack.MaxSize+1))
-	switch {
-	case err != nil:
+	data, err := a.ReadInput(path, pack.MaxSize)
+	if err != nil {
 		return "", problem.New(problem.Invalid, path, "cannot read the file: %w", ui.PathCause(err))
-	case len(data) > pack.MaxSize:
-		return "", problem.New(problem.Invalid, path, "the file is larger than %d MiB", pack.MaxSize>>20)
 	}
 	text, err := textenc.Decode(data)
 	if err != nil {

@@ -2,7 +2,6 @@ package security
 
 import (
 	"context"
-	"math"
 	"strings"
 	"unicode/utf8"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -103,7 +103,7 @@ func parseItems(a *cli.App, pairs []string) (map[string]string, error) {
 			return nil, problem.New(problem.Invalid, "KEY=VALUE", "item %d is not key=value", i+1) // the text may be a secret
 		}
 		if file, ok := strings.CutPrefix(value, "@"); ok {
-			data, err := a.ReadInput(file, math.MaxInt64) // the servers limit the size
+			data, err := a.ReadInput(file, smallfile.MaxText) // the servers have a lower limit
 			if err != nil {
 				return nil, problem.New(problem.Invalid, key, "cannot read the value: %w", ui.PathCause(err))
 			}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,6 +11,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/workload/specfile"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/internal/workload/convert"
 	"github.com/berthd/berth/internal/workload/convert/translate"
 	"github.com/berthd/berth/jobspec"
@@ -48,7 +48,7 @@ func jobConvert(a *cli.App) *cobra.Command {
 				opts.Variables[name] = value
 			}
 			for _, file := range varFiles {
-				data, err := os.ReadFile(file)
+				data, err := smallfile.Read(file, jobspec.MaxSource)
 				if err != nil {
 					return problem.New(problem.Invalid, "-var-file "+file, "cannot read the file: %w", ui.PathCause(err))
 				}

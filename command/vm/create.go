@@ -3,7 +3,6 @@ package vm
 import (
 	"cmp"
 	"context"
-	"os"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/storage"
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -117,7 +117,7 @@ func (f *vmCreateFlags) complete() (err error) {
 		spec.Networks = append(spec.Networks, &berthv1.VMNetwork{Name: name, Addresses: strings.Fields(address), SecurityGroups: f.securityGroups})
 	}
 	if f.userData != "" {
-		data, err := os.ReadFile(f.userData)
+		data, err := smallfile.Read(f.userData, smallfile.MaxText)
 		if err != nil {
 			return problem.New(problem.Invalid, "-user-data", "cannot read %s: %w", f.userData, ui.PathCause(err))
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/internal/vm/vmdef"
 	"github.com/berthd/berth/internal/vm/vmimport"
 	"github.com/berthd/berth/problem"
@@ -110,7 +110,7 @@ func (f *vmImportFlags) readMapping() (*vmimport.Mapping, error) {
 // locations returns the definitions and URLs to import.
 func (f *vmImportFlags) locations(args []string) (all []string, _ error) {
 	if f.listFile != "" {
-		data, err := os.ReadFile(f.listFile)
+		data, err := smallfile.Read(f.listFile, vmdef.MaxBytes)
 		if err != nil {
 			return nil, problem.New(problem.Invalid, "-list", "cannot read %s: %w", f.listFile, ui.PathCause(err))
 		}

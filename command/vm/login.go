@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -79,7 +80,7 @@ func setLogin(ctx context.Context, a *cli.App, c *client.Client, f *loginFlags, 
 
 // readPublicKeys returns the lines of a file in the format of authorized_keys. It never returns a private key.
 func readPublicKeys(file string) (keys []string, err error) {
-	text, err := os.ReadFile(file)
+	text, err := smallfile.Read(file, smallfile.MaxText)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "-ssh-key-file", "cannot read %s: %w", file, ui.PathCause(err))
 	}

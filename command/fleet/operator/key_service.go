@@ -3,7 +3,6 @@ package operator
 import (
 	"cmp"
 	"context"
-	"os"
 	"slices"
 	"strconv"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -29,7 +29,7 @@ func (a *app) keyringWrap() *cobra.Command {
 			"Without flags, the command rewraps the files with the latest version of the service's key.",
 		func(ctx context.Context, c *client.Client, _ []string) error {
 			if caFile != "" {
-				ca, err := os.ReadFile(caFile)
+				ca, err := smallfile.Read(caFile, smallfile.MaxText)
 				if err != nil {
 					return problem.New(problem.Invalid, caFile, "cannot read the CA: %w", ui.PathCause(err))
 				}

@@ -1,19 +1,11 @@
 package cli
 
-import (
-	"io"
-	"os"
-)
+import "github.com/berthd/berth/internal/lib/smallfile"
 
-// ReadInput returns at most limit bytes of the named file, or of standard input if name is "-".
+// ReadInput returns the content of the named file, or of standard input if name is "-". It fails if that exceeds limit bytes.
 func (a *App) ReadInput(name string, limit int64) ([]byte, error) {
 	if name == "-" {
-		return io.ReadAll(io.LimitReader(a.In, limit))
+		return smallfile.ReadAll(a.In, limit)
 	}
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, limit))
+	return smallfile.Read(name, limit)
 }

@@ -3,7 +3,6 @@ package access
 import (
 	"cmp"
 	"context"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -150,7 +150,7 @@ func (a *app) newLogin(caller *berthv1.Caller) (cli.Login, error) {
 		l.ClientKey, _ = filepath.Abs(key)
 	}
 	if file := cmp.Or(a.Flags.CACert, a.Getenv(cli.Environment["ca-cert"])); file != "" {
-		pem, err := os.ReadFile(file)
+		pem, err := smallfile.Read(file, smallfile.MaxText)
 		l.CACert = string(pem)
 		return l, err
 	}

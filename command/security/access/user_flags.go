@@ -2,7 +2,6 @@ package access
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/internal/lib/textenc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -97,7 +97,7 @@ func formatUnix(id *berthv1.UnixIdentity) string {
 func readKeyFiles(files []string) (*berthv1.UserValues, error) {
 	keys := &berthv1.UserValues{}
 	for _, file := range files {
-		text, err := os.ReadFile(file)
+		text, err := smallfile.Read(file, smallfile.MaxText)
 		if err == nil {
 			text, err = textenc.Decode(text)
 		}

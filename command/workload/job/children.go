@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/workload/follow"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -53,15 +54,11 @@ func jobDispatch(a *cli.App) *cobra.Command {
 	return a.WithOutput(cmd)
 }
 
-// maxPayload limits how much of a payload is read. It exceeds the servers' limit, so that the
-// servers reject an oversized payload.
-const maxPayload = 32 << 10
-
 func readPayload(a *cli.App, name string) ([]byte, error) {
 	if name == "" {
 		return nil, nil
 	}
-	data, err := a.ReadInput(name, maxPayload)
+	data, err := a.ReadInput(name, smallfile.MaxText) // the servers have a lower limit
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "-payload", "cannot read the payload: %w", ui.PathCause(err))
 	}

@@ -1,12 +1,12 @@
 package specfile
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -27,7 +27,7 @@ func SpecOptions(a *cli.App, dir string, f *SpecFlags) (jobspec.Options, error) 
 		opts.Variables[key] = value
 	}
 	for _, file := range f.VarFiles {
-		data, err := os.ReadFile(file)
+		data, err := smallfile.Read(file, jobspec.MaxSource)
 		if err != nil {
 			return opts, problem.New(problem.Invalid, "-var-file "+file, "cannot read the file: %w", ui.PathCause(err))
 		}

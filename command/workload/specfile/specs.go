@@ -12,7 +12,6 @@ import (
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/lib/atomicfile"
-	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -55,12 +54,9 @@ const maxSpecBytes = 16 << 20
 // ReadSpec reads the named spec, or standard input if name is "-". It also returns the directory
 // against which relative paths in the spec are resolved.
 func ReadSpec(a *cli.App, name string) (src []byte, dir string, err error) {
-	src, err = a.ReadInput(name, maxSpecBytes+1)
+	src, err = a.ReadInput(name, maxSpecBytes)
 	if err != nil {
 		return nil, "", problem.New(problem.Invalid, name, "cannot read the job spec: %w", ui.PathCause(err))
-	}
-	if len(src) > maxSpecBytes {
-		return nil, "", problem.New(problem.Invalid, name, "the job spec is larger than %s", bytesize.Format(int64(maxSpecBytes)))
 	}
 	return src, filepath.Dir(name), nil
 }

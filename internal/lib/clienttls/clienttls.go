@@ -2,10 +2,11 @@
 package clienttls
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"os"
 
+	"github.com/berthd/berth/internal/lib/smallfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -16,7 +17,7 @@ func Load(caCert, cert, key, serverName string) (*tls.Config, error) {
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS13, ServerName: serverName}
 	if caCert != "" {
-		pem, err := os.ReadFile(caCert)
+		pem, err := smallfile.Read(caCert, smallfile.MaxText)
 		if err != nil {
 			return nil, problem.New(problem.Invalid, "-ca-cert", "reading the CA certificate: %w", err)
 		}
@@ -30,8 +31,10 @@ func Load(caCert, cert, key, serverName string) (*tls.Config, error) {
 			WithRemedy("set both or neither")
 	}
 	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
-		if err != nil {
+		certPEM, certErr := smallfile.Read(cert, smallfile.MaxText)
+		keyPEM, keyErr := smallfile.Read(key, smallfile.MaxText)
+		pair, err := tls.X509KeyPair(certPEM, keyPEM)
+		if err := cmp.Or(certErr, keyErr, err); err != nil {
 			return nil, problem.New(problem.Invalid, cert, "loading the client certificate and its key: %w", err)
 		}
 		cfg.Certificates = []tls.Certificate{pair}

@@ -1,0 +1,34 @@
+// Package smallfile reads the files that users name into memory. It enforces a size limit, because a user may name a
+// disk image by mistake.
+package smallfile
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/berthd/berth/internal/lib/bytesize"
+)
+
+// MaxText is the limit for a file that has no more specific one, such as a list of keys. It is several times the size
+// of a system's bundle of CA certificates.
+const MaxText = 1 << 20
+
+// Read is like os.ReadFile, but fails as soon as the file exceeds limit bytes.
+func Read(name string, limit int64) ([]byte, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return ReadAll(f, limit)
+}
+
+// ReadAll is like Read for an open file.
+func ReadAll(r io.Reader, limit int64) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if int64(len(data)) > limit {
+		return nil, fmt.Errorf("the file is larger than %s", bytesize.Format(limit))
+	}
+	return data, err
+}
