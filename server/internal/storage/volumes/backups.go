@@ -42,6 +42,27 @@ func lastTarget(view *state.View, v *berthv1.Volume) string {
 	return targetOf(view, v.GetNamespace(), v.GetSpec())
 }
 
+// retentionAt returns the policies whose retention applies to a volume's backups at a target: the one that its owner
+// has chosen, and the one that it inherits. Either may be nil.
+func retentionAt(view *state.View, v *berthv1.Volume, target string) (own, inherited *berthv1.BackupPolicy) {
+	if target != nextTarget(view, v) { // a policy's retention applies only to its own target
+		return nil, nil
+	}
+	own, policy := v.GetSpec().GetBackup(), backuprules.In(view).Volume(v)
+	if volumerules.InstanceOf(v) != nil && policy.Origin == backuprules.Own {
+		own = policy.Policy // the block of the instance's group
+	}
+	if backuprules.KeepsAll(own) {
+		own = &berthv1.BackupPolicy{Target: own.GetTarget()} // the backup records the opt-out
+	} else if policy.Inherited || policy.Uncovered() {
+		own = nil
+	}
+	if policy.Inherited && policy.Scheduled() {
+		inherited = policy.Policy
+	}
+	return own, inherited
+}
+
 // Backup backs up a volume to a target, or to its own if target is empty. An interrupted backup adds no
 // restore point.
 func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) (_ *berthv1.VolumeBackup, err error) {
@@ -63,18 +84,7 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	}
 	defer func() { err = m.noteOutcome(ctx, target, err) }()
 	subject := copyOf(v, nil)
-	policy, atOwnTarget := backuprules.In(view).Volume(v), target == nextTarget(view, v)
-	if volumerules.InstanceOf(v) != nil && policy.Origin == backuprules.Own {
-		subject.Spec.Backup = policy.Policy // the block of the instance's group
-	}
-	if block := subject.GetSpec().GetBackup(); atOwnTarget && backuprules.KeepsAll(block) {
-		subject.Spec.Backup = &berthv1.BackupPolicy{Target: block.GetTarget()} // the backup records the opt-out
-	} else if !atOwnTarget || policy.Inherited || policy.Uncovered() {
-		subject.Spec.Backup = nil // the policy's retention applies only to its own target
-	}
-	if atOwnTarget && policy.Inherited && policy.Scheduled() {
-		order.InheritedPolicy = policy.Policy
-	}
+	subject.Spec.Backup, order.InheritedPolicy = retentionAt(view, v, target)
 	node, err := nodeFor(view, subject)
 	if err == nil {
 		err = m.CreateRepository(ctx, node, v.GetNamespace(), access)
