@@ -29,8 +29,8 @@ func (s *Store) Behind() <-chan struct{} { return s.behind }
 // Pull copies the steps that a peer has added since the last pull. Of two versions of a step, the one with more
 // measurements wins, so that servers converge in any order and nothing is counted twice.
 func (s *Store) Pull(ctx context.Context, peerID string, peer berthv1.UsagePeerServiceClient) error {
-	s.writerMu.Lock()
-	defer s.writerMu.Unlock()
+	s.writer <- struct{}{}
+	defer func() { <-s.writer }()
 	if s.archive == nil || s.archive.foreign() {
 		return errNotOpen
 	}

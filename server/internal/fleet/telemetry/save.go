@@ -48,15 +48,15 @@ func (s *Store) Run(ctx context.Context, c Config) {
 		case <-tick.C:
 		}
 	}
-	s.writerMu.Lock()
-	defer s.writerMu.Unlock()
+	s.writer <- struct{}{}
+	defer func() { <-s.writer }()
 	s.setArchive(nil)
 }
 
 // maintain opens the archive if necessary, and saves to it. It moves a damaged file aside.
 func (s *Store) maintain(path string, c Config) {
-	s.writerMu.Lock()
-	defer s.writerMu.Unlock()
+	s.writer <- struct{}{}
+	defer func() { <-s.writer }()
 	err := s.ensureArchive(path, c)
 	if err == nil {
 		if now := time.Now(); now.UnixNano() >= s.saveFrom.Load() {

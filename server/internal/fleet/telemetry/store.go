@@ -52,9 +52,10 @@ type Sample struct {
 
 // Store holds the measurements. It is safe for concurrent use.
 type Store struct {
-	// writerMu keeps Run from saving to the archive, or replacing it, during a pull. A step that is saved before a
-	// peer's fuller version arrives would be overwritten. It is locked before archiveMu.
-	writerMu sync.Mutex
+	// writer keeps Run from saving to the archive, or replacing it, during a pull. A step that is saved before a
+	// peer's fuller version arrives would be overwritten. It is locked before archiveMu. It is a channel with capacity 1
+	// because a pull holds it while it waits for a peer, and virtual time stops while a goroutine waits for a mutex.
+	writer chan struct{}
 	// saveFrom is the Unix time in ns before which Run does not save, for the same reason.
 	saveFrom atomic.Int64
 	// archiveMu guards archive, which is nil unless Run has opened it. It is locked before mu. A save holds it
@@ -77,7 +78,7 @@ type Store struct {
 
 // New returns an empty store.
 func New() *Store {
-	s := &Store{behind: make(chan struct{}, 1)}
+	s := &Store{behind: make(chan struct{}, 1), writer: make(chan struct{}, 1)}
 	s.reset()
 	return s
 }
