@@ -10,6 +10,7 @@ import (
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/moby/locker"
+	"google.golang.org/grpc/codes"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/window"
@@ -95,6 +96,19 @@ func (v *nodeVolume) unpublish(ctx context.Context) error {
 		return err
 	}
 	return v.controllerUnpublish(ctx, node)
+}
+
+// busyTimeout is how long a device may stay busy after its windows were closed.
+const busyTimeout = 5 * time.Second
+
+// unpublishWhenIdle retries unpublish while the device may be busy. A closed window holds the device until its last reader
+// is gone, which can be udev or a search for another window. CSI has no code for a busy device.
+func (v *nodeVolume) unpublishWhenIdle(ctx context.Context) (err error) {
+	delay.PollEvery(ctx, 100*time.Millisecond, busyTimeout, func() bool {
+		err = v.unpublish(ctx)
+		return codeOf(err) != codes.Internal && codeOf(err) != codes.Unknown
+	})
+	return err
 }
 
 // expand makes the published device at least as large as bytes.
@@ -220,7 +234,7 @@ func (b *Backend) Detach(ctx context.Context, img storage.Image, use storage.Use
 		if others, _ := filepath.Glob(filepath.Join(v.dir, "*.user")); len(others) > 0 {
 			return nil
 		}
-		err := v.unpublish(ctx)
+		err := v.unpublishWhenIdle(ctx)
 		if err == nil && use.Snapshot.Name != "" {
 			err = v.delete(ctx)
 		}

@@ -67,6 +67,24 @@ func TestVolumeOfADeadNode(t *testing.T) {
 	wantEmpty(t, dir)
 }
 
+// udev opens every block device that changes, and keeps a closed window alive meanwhile.
+func TestDetachWaitsForReaders(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("loop devices need root")
+	}
+	dir := t.TempDir()
+	b := newNode(t, fileplugin.Config{Dir: dir})
+	img, use := create(t, b, "a"), storage.Use{Dir: t.TempDir(), Exclusive: true}
+	device, err := b.Attach(t.Context(), img, use)
+	must(t, err)
+	reader, err := os.Open(device.Path)
+	must(t, err)
+	time.AfterFunc(300*time.Millisecond, func() { reader.Close() })
+	must(t, b.Detach(t.Context(), img, use))
+	must(t, b.Destroy(t.Context(), img))
+	wantEmpty(t, dir)
+}
+
 // The servers would record a size at which the volume can never be attached.
 func TestGrowthThatFallsShort(t *testing.T) {
 	b := newNode(t, fileplugin.Config{Dir: t.TempDir(), MaxBytes: 16 << 20})
