@@ -5,9 +5,24 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+// HasVM reports whether one of a group's tasks is a VM.
+func HasVM(g *berthv1.Group) bool {
+	return slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasVirtualCPUs)
+}
+
+// WritesFiles reports whether the job's owner can write to the allocation's directory through one of a group's tasks. An
+// in-place update does not change the result.
+func WritesFiles(g *berthv1.Group) bool {
+	return slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
+		return !t.HasVirtualCPUs() || len(t.GetTemplates())+len(t.GetArtifacts()) > 0 || t.GetPayloadFile() != ""
+	})
+}
 
 // GuardedName is the base name of GuardedDir.
 const GuardedName = "vms"

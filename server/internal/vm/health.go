@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/vm/vmkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
@@ -65,4 +66,29 @@ func findRootVMs(r *feature.Report) {
 			}
 		}
 	}
+}
+
+// findExposedDisks reports the allocations in which an earlier release has left a VM's directory within the reach of tasks.
+func findExposedDisks(r *feature.Report) {
+	for _, g := range r.LiveGroups() {
+		if !persist.WritesFiles(g.Group) || !mayHoldVMDisks(r, g) {
+			continue
+		}
+		for a := range g.Allocs() {
+			if feature.PlacedOnOldAgent(r.View.Node(a.NodeID()), a.Alloc()) {
+				r.Add(g.Problem("vm-directory", "has tasks that can change a VM's directory, and thereby the node's files", "an earlier release created the allocation",
+					feature.Command("alloc stop", a.Namespace(), a.ID().String())))
+				break
+			}
+		}
+	}
+}
+
+// mayHoldVMDisks reports whether a group has a VM, or a sticky disk that the VM of an earlier version may have used.
+func mayHoldVMDisks(r *feature.Report, g feature.LiveGroup) bool {
+	hadVM := func(job *berthv1.Job) bool {
+		return job.GetVersion() < g.Job.GetVersion() && persist.HasVM(job.GroupNamed(g.Group.GetName()))
+	}
+	return persist.HasVM(g.Group) ||
+		g.Group.GetStateful().GetStickyDisk() && slices.ContainsFunc(r.View.JobVersions(g.Job.GetNamespace(), g.Job.GetName()), hadVM)
 }

@@ -60,7 +60,7 @@ type service struct {
 func Feature(h *feature.Host, c Config) feature.Feature {
 	s := &service{Host: h, Config: c}
 	return feature.Feature{
-		Health: feature.HealthSource{Kinds: []string{vmkind.VM.Name}, Find: s.health, OldDefaults: []func(*feature.Report){findRootVMs}},
+		Health: feature.HealthSource{Kinds: []string{vmkind.VM.Name}, Find: s.health, OldDefaults: []func(*feature.Report){findRootVMs, findExposedDisks}},
 
 		Permissions: permissions,
 		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterVMServiceServer(r, s) },

@@ -35,18 +35,6 @@ func (m *Manager) hasGuardedDisks(id string) bool {
 	return len(persist.DiskTasks(m.guardedDir(id))) > 0
 }
 
-func hasVM(g *berthv1.Group) bool {
-	return slices.ContainsFunc(g.GetTasks(), (*berthv1.Task).HasVirtualCPUs)
-}
-
-// writesFiles reports whether the job's owner can write to the allocation's directory through one of a group's tasks. An
-// in-place update does not change the result.
-func writesFiles(g *berthv1.Group) bool {
-	return slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
-		return !t.HasVirtualCPUs() || len(t.GetTemplates())+len(t.GetArtifacts()) > 0 || t.GetPayloadFile() != ""
-	})
-}
-
 // diskDirNames returns the entries of dir that have the name of a VM's directory, whatever their type.
 func diskDirNames(dir string) (names []string, _ error) {
 	entries, err := os.ReadDir(dir)
@@ -61,9 +49,9 @@ func diskDirNames(dir string) (names []string, _ error) {
 	return names, err
 }
 
-// guardEphemeral gives the VMs of a group without a volume a guarded directory, if they need one.
+// guardEphemeral creates a guarded directory for the VMs of a group without a volume, if they need one.
 func (m *Manager) guardEphemeral(o *Owner, g *berthv1.Group) error {
-	if !hasVM(g) || !writesFiles(g) {
+	if !persist.HasVM(g) || !persist.WritesFiles(g) {
 		return nil
 	}
 	m.mu.Lock()
@@ -91,7 +79,7 @@ func (m *Manager) guardVolume(o *Owner, g *berthv1.Group) error {
 	if o.Started { // without a guarded directory, its VMs keep the paths that they have
 		return m.guardAgain(o.id(), g)
 	}
-	return m.guard(o.id(), g, persist.IsGuarded(m.dataDir(o.id())) || writesFiles(g) && (hasVM(g) || !g.Leased()))
+	return m.guard(o.id(), g, persist.IsGuarded(m.dataDir(o.id())) || persist.WritesFiles(g) && (persist.HasVM(g) || !g.Leased()))
 }
 
 // guard checks the VMs' directories in an allocation's persistent directory. It moves them to the guarded directory if
@@ -135,7 +123,7 @@ func belongsToVM(dir string, g *berthv1.Group) (bool, error) {
 		return t.HasVirtualCPUs() && persist.DiskDir(filepath.Dir(dir), t.GetName()) == dir
 	})
 	disks, err := persist.DiskFiles(dir)
-	used := exists(filepath.Join(dir, persist.IdentityFile)) || len(disks) > 0 && hasVM(g)
+	used := exists(filepath.Join(dir, persist.IdentityFile)) || len(disks) > 0 && persist.HasVM(g)
 	switch untrusted := persist.IsUntrusted(dir); {
 	case err != nil:
 		return false, err
@@ -144,7 +132,7 @@ func belongsToVM(dir string, g *berthv1.Group) (bool, error) {
 			WithRemedy("rename the VM's task, or have an operator who trusts the files delete %s", persist.UntrustedMarker(dir))
 	case untrusted || !current && !used:
 		return false, nil
-	case !hasVM(g):
+	case !persist.HasVM(g):
 		return true, nil
 	}
 	return true, checkFileTypes(dir)
@@ -191,7 +179,7 @@ func (m *Manager) unguard(o *Owner, r *record) error {
 		return err
 	}
 	if !persist.IsGuarded(data) {
-		if g := o.Job.GroupNamed(r.Group); g != nil && o.Started && !hasVM(g) { // it was ephemeral, or an earlier release started it
+		if g := o.Job.GroupNamed(r.Group); g != nil && o.Started && !persist.HasVM(g) { // it was ephemeral, or an earlier release started it
 			return persist.MarkAllUntrusted(data)
 		}
 		return nil

@@ -96,6 +96,12 @@ func SetUpByOldAgent(node *berthv1.Node, a *berthv1.Alloc) bool {
 	})
 }
 
+// PlacedOnOldAgent is like SetUpByOldAgent for what an allocation also keeps while its VM is powered off, such as its directories.
+func PlacedOnOldAgent(node *berthv1.Node, a *berthv1.Alloc) bool {
+	const skew = time.Minute // between the clocks of the leader and the node
+	return SetUpByOldAgent(node, a) || a.GetCreateTime().AsTime().Add(skew).Before(isolatesSince(node))
+}
+
 // Problem returns a warning about the group's job, or about the resource that owns the job. Problems of
 // one object with the same check are listed once.
 func (g LiveGroup) Problem(check, summary, cause, nextStep string) Problem {
