@@ -41,6 +41,8 @@ var (
 	errLocked error = problem.New(problem.Unavailable, "target", "the backup repository is locked by another operation")
 	// errUnwritable means that restic cannot write its lock, as at a full or read-only target.
 	errUnwritable = errors.New("cannot write to the backup repository")
+	// errNoSpace means that a restore has filled its volume.
+	errNoSpace error = problem.New(problem.Exhausted, "size", "the backup's files do not fit into the new volume").WithRemedy("restore with a larger size")
 	// stackFrame matches a function and its file in the stack traces that restic prints with some errors.
 	stackFrame = regexp.MustCompile(`(?m)^\S+\n\t\S+:\d+$`)
 )
@@ -236,8 +238,7 @@ func explain(location, operation, stderr string, err error) error {
 	case strings.Contains(text, "unable to create lock"):
 		return problem.New(problem.Unavailable, "target", "%w %s: %s", errUnwritable, location, end).WithRemedy("check that the target has free space and is writable")
 	case operation == "restore" && strings.Contains(text, "no space left on device"):
-		return problem.New(problem.Exhausted, "size", "the backup's files do not fit into the new volume").
-			WithRemedy("restore with a larger size; sparse files need their full length")
+		return errNoSpace
 	case code == 12 || strings.Contains(text, "wrong password"):
 		return problem.New(problem.Denied, "credentials", "the password does not open the backup repository %s", location).
 			WithRemedy("set the item \"password\" to the one that the repository was created with")

@@ -46,6 +46,8 @@ const (
 type Content struct {
 	// Dir is the root of a filesystem.
 	Dir string
+	// CheckIdle, if not nil, returns an error once anything may have written to Dir. The backup then fails.
+	CheckIdle func() error
 	// Disk calls emit, in ascending order, with extents that are aligned to 64 KiB. The rest of the disk is
 	// zeros. It may be called more than once.
 	Disk func(ctx context.Context, emit func(offset int64, data []byte) error) error
@@ -111,6 +113,9 @@ func (r *Repository) SaveVolume(ctx context.Context, v *berthv1.Volume, c Conten
 	case c.Disk != nil:
 		b.Content, labels[labelContent] = contentDisk, contentDisk
 		b.Id, b.UploadedBytes, err = r.saveDisk(ctx, labels, c, intact, policy)
+	case c.CheckIdle != nil:
+		labels[labelContent] = b.GetContent()
+		b.Id, b.UploadedBytes, err = r.saveIdle(ctx, labels, c, intact)
 	default:
 		labels[labelContent] = b.GetContent()
 		b.Id, b.UploadedBytes, err = r.saveFilesystem(ctx, labels, c.Dir, intact)
@@ -262,7 +267,7 @@ func (f *Found) RestoreDir(ctx context.Context, dir string) error {
 	if f.snapshot.Labels[labelEmpty] == "" {
 		repository, err := f.r.repositoryOf(ctx, f.snapshot.ID)
 		if err == nil {
-			err = f.r.runReading(ctx, command{repository: repository, args: []string{"restore", "--quiet", "--target", dir, f.snapshot.ID}})
+			err = f.restoreFiles(ctx, repository, dir)
 		}
 		if err != nil {
 			return f.r.diagnoseRead(ctx, repository, f.snapshot.ID, err)
