@@ -35,7 +35,7 @@ func Commands(a *cli.App) *cobra.Command {
 	verify := backupCommand(a, vm.ByAlloc.BackupVerify, "verify [SOURCE]", "Read a backup or a whole target completely and check it",
 		"Without SOURCE, all data at the target is checked.", verifyVolumeBackup, storage.VerifyBackupTarget)
 	restore = backupCommand(a, vm.ByAlloc.BackupRestore, "restore [SOURCE]", "Restore a volume or a VM from a backup",
-		"A volume is restored as a new volume with the original's size, encryption and settings. A sticky disk is restored to its instance, unless -to is given. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, only that disk is overwritten, or becomes a new volume with -to.",
+		"A volume is restored as a new volume with the original's size, encryption and settings. The volume of a job's instance is restored to that instance, unless -to is given. If several volumes have had the name, -id must select the backup. With -id, SOURCE may be omitted for a volume. A VM restarts with the backup's disks, or is cloned with -job. With -disk, only that disk is overwritten, or becomes a new volume with -to.",
 		func(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef) (err error) {
 			if q.Spec.SizeMib, err = storage.ParseMiB("-size", size); err != nil {
 				return err
@@ -48,7 +48,7 @@ func Commands(a *cli.App) *cobra.Command {
 	restore.Flags().BoolVar(&q.Spec.Encrypted, "encrypted", false, "encrypt the new volume (default: as the original)")
 	restore.Flags().StringVar(&size, "size", "", "`size` of the new volume (default: the original size)")
 	return a.Group("backup", "Manage backups of volumes and VMs",
-		"SOURCE is volume/NAME, or a VM's name or allocation. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, cancelCommand(a), storage.BackupDelete(a), storage.BackupAdopt(a))
+		"SOURCE is volume/NAME, a VM's name, or the allocation of a VM or of a sticky disk. Backups at a backup_target resource are incremental and encrypted.", create, list, verify, restore, cancelCommand(a), storage.BackupDelete(a), storage.BackupAdopt(a))
 }
 
 // The flags of the backup commands that apply only to volumes, and to both volumes and VMs.
@@ -61,7 +61,7 @@ var (
 func backupCommand(a *cli.App, forVM func(*cli.App) *cobra.Command, use, short, long string, forVolume volumeAction, forTarget storage.TargetAction) *cobra.Command {
 	cmd := forVM(a)
 	runForVM := cmd.RunE
-	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, or a VM's name or allocation. "+long)
+	cmd.Use, cmd.Short, cmd.Long = use, short, strings.TrimSpace("SOURCE is volume/NAME, a VM's name, or the allocation of a VM or of a sticky disk. "+long)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		changed := cmd.Flags().Changed
 		if len(args) == 0 && changed("id") && !changed("machine") && !changed("place") {
@@ -69,10 +69,16 @@ func backupCommand(a *cli.App, forVM func(*cli.App) *cobra.Command, use, short, 
 				return err
 			}
 		}
+		isInstance := false
+		if len(args) > 0 && !strings.HasPrefix(args[0], storage.VolumePrefix) && !changed("machine") && !changed("place") {
+			if name := instanceVolume(a, cmd, args[0]); name != "" {
+				args, isInstance = []string{storage.VolumePrefix + name}, true
+			}
+		}
 		isVolume, misplaced := len(args) > 0 && strings.HasPrefix(args[0], storage.VolumePrefix), ""
 		cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
 			shared := slices.Contains(sharedBackupFlags, f.Name) && (f.Name != "node" || cmd.Name() == "restore")
-			if changed("disk") && (f.Name == "to" || f.Name == "pool") {
+			if f.Name == "task" && isInstance || changed("disk") && (f.Name == "to" || f.Name == "pool") {
 				shared = true
 			}
 			if f.Changed && !shared && slices.Contains(volumeBackupFlags, f.Name) != isVolume {
@@ -195,7 +201,7 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 		q.Spec.Backup = &berthv1.BackupPolicy{Target: target}
 	}
 	if i := original.GetState().GetInstance(); i != nil && q.GetName() == ref.GetName() {
-		if err := a.Confirm("Restart instance %d of %s.%s with the backup, and move its sticky disk to the recycle bin?", i.GetIndex(), i.GetJob(), i.GetGroup()); err != nil {
+		if err := a.Confirm("Restart instance %d of %s.%s with the backup, and move its current disks to the recycle bin?", i.GetIndex(), i.GetJob(), i.GetGroup()); err != nil {
 			return err
 		}
 	}
@@ -213,7 +219,7 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 			a.Warn([]string{"the backup is in the recycle bin as " + v.GetState().GetId()})
 			return err
 		}
-		return a.Report(v, "Restored backup %s as the sticky disk of %s.", id, r.GetInstance())
+		return a.Report(v, "Restored backup %s as the disks of %s.", id, r.GetInstance())
 	}
 	encryption := "encrypted"
 	if !v.GetSpec().GetEncrypted() {

@@ -93,7 +93,7 @@ func New(h *feature.Host, c Config) *Set {
 	s.OnDemandOVN = network.OnDemand{Host: h, Check: c.OnDemandOVN}
 	s.ClusterBackup = clusterbackup.New(h, c.ClusterBackup)
 	s.Backup = backup.New(h, s.Storage.Volumes, s.Image, s.ClusterBackup)
-	s.Backup.RestoredSettings = settings.Restore
+	s.Backup.RestoredSettings, s.Storage.NewestBackup = settings.Restore, s.Backup.Newest
 	c.Traffic.Commit, c.Traffic.Trace = c.Commit, northbound.Trace
 	checkBackupTarget := func(namespace, name string) error {
 		_, _, err := s.Storage.Volumes.Target(h.Store.View(), namespace, name)

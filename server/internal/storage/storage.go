@@ -18,8 +18,10 @@ import (
 type Service struct {
 	*feature.Host
 	Volumes *volumes.Manager
-	// Settings and RecoverVM must be set before the service is used.
+	// Settings, NewestBackup and RecoverVM must be set before the service is used.
 	Settings VMSettings
+	// NewestBackup returns what the leader knows about the backups of an allocation's VM, or nil.
+	NewestBackup func(alloc *berthv1.Alloc, task string) *berthv1.VMBackupStatus
 	// RecoverVM takes a deleted VM out of the recycle bin.
 	RecoverVM func(ctx context.Context, namespace, name, id string) (warnings []string, _ error)
 }

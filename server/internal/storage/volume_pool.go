@@ -40,6 +40,7 @@ func (s volumeService) withUsage(v *berthv1.Volume) *berthv1.Volume {
 		v.State.UsedMib = s.a.Volumes.Usage(v).UsedMiB
 		v.State.Restore = s.a.Volumes.WithProgress(s.a.Store.View(), v.GetNamespace(), v.GetState().GetRestore())
 		v.State.SizeWarning = volumerules.SizeWarning(s.a.Store.View(), v, v.GetState().GetUsedMib())
+		s.a.addVMBackup(v)
 	}
 	return v
 }

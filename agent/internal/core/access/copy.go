@@ -222,7 +222,7 @@ func (s *Server) restore(ctx context.Context, backups *backup.Keeper, req *berth
 	if err != nil {
 		return err
 	}
-	b, disks, done, err := backups.AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progressFunc())
+	b, disks, done, err := s.restoredLayers(ctx, backups, req, out.progressFunc())
 	defer done()
 	if err != nil {
 		return err
@@ -230,6 +230,28 @@ func (s *Server) restore(ctx context.Context, backups *backup.Keeper, req *berth
 	s.log.Info("restoring a VM's disks from a backup", "alloc", task.AllocID, "task", task.Name, "backup", b.GetId())
 	out.progressFunc()("writing the disks", 0, 0)
 	return out.sendResult(b, c.RestoreDisks(ctx, task.ID, disks))
+}
+
+// restoredLayers returns the files that a restore writes. The snapshots of a VM are inside its disks, and only the
+// restore of the whole VM replaces them.
+func (s *Server) restoredLayers(ctx context.Context, backups *backup.Keeper, req *berthv1.RestoreAllocRequest, progress backup.Tell,
+) (_ *berthv1.Backup, _ []drivers.DiskLayers, done func(), _ error) {
+	if len(req.GetDisks()) == 0 {
+		return backups.AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), progress)
+	}
+	var snapshots []*drivers.Snapshot
+	d, task, err := s.allocs.Running(req.GetAllocId(), req.GetTask())
+	if snapshotter, ok := d.(drivers.Snapshotter); ok && err == nil {
+		snapshots, err = snapshotter.Snapshots(ctx, task.ID)
+	}
+	if len(snapshots) > 0 {
+		err = problem.New(problem.Conflict, "disks", "restoring single disks would destroy the VM's snapshots, such as %q", snapshots[0].Name).
+			WithRemedy("delete the snapshots first, restore the whole VM, or restore the disk as a new volume with -to")
+	}
+	if err != nil && !problem.Is(err, problem.Unsupported) {
+		return nil, nil, func() {}, err
+	}
+	return backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), progress, req.GetDisks()...)
 }
 
 // fileSender sends a file in chunks, and omits chunks of zeros.

@@ -10,10 +10,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Layers returns local paths of the files of a backup's attached disks, after downloading them if
+// Layers returns local paths of the files of a backup's attached disks, or of the named ones, after downloading them if
 // necessary and verifying their checksums. done deletes the downloads, and is never nil.
-func (k *Keeper) Layers(ctx context.Context, place, machine, id string, progress Tell) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
-	return k.layers(ctx, place, machine, id, (*berthv1.Backup).GetDisks, progress)
+func (k *Keeper) Layers(ctx context.Context, place, machine, id string, progress Tell, names ...string,
+) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
+	return k.layers(ctx, place, machine, id, func(b *berthv1.Backup) []*berthv1.BackupDisk {
+		return slices.DeleteFunc(slices.Clone(b.GetDisks()), func(f *berthv1.BackupDisk) bool { return len(names) > 0 && !slices.Contains(names, f.GetName()) })
+	}, progress)
 }
 
 // AllLayers is like Layers, but returns the files that the driver restores: the extras, and no volumes. It also omits

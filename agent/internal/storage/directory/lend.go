@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/internal/lib/atomicfile"
@@ -168,5 +170,18 @@ func (b *Backend) RemoveIfEmpty(img storage.Image) {
 		for _, name := range []string{loanLink, labelFile, noteFile, ""} {
 			_ = os.Remove(filepath.Join(b.dir(img), name)) // anything else keeps the directory
 		}
+	}
+}
+
+// WatchUnlent returns a function that fails once an image has been lent, even if it has been reclaimed since.
+func (b *Backend) WatchUnlent(img storage.Image) (check func() error) {
+	var before unix.Stat_t
+	first := unix.Lstat(b.home(img), &before)
+	return func() error {
+		var now unix.Stat_t
+		if first != nil || unix.Lstat(b.home(img), &now) != nil || now.Ino != before.Ino || now.Ctim != before.Ctim { // a rename changes the ctime
+			return problem.New(problem.Unavailable, "", "an allocation has used volume %s during its backup", img.Label)
+		}
+		return nil
 	}
 }

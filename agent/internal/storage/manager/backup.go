@@ -8,7 +8,9 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/storage/extents"
+	"github.com/berthd/berth/agent/internal/storage/tree"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/storage/backup"
 	"github.com/berthd/berth/internal/storage/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -72,6 +74,11 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 		return nil, err
 	}
 	content := backup.Content{SizeMiB: max(uint64(v.bytes()>>20), v.state.GetOversizeMib(), v.state.GetChargedMib()), Sparse: order.GetSparse(), Inherited: order.GetInheritedPolicy()}
+	if v.isDirectory() {
+		if err := m.describeDirectory(ctx, v, &content); err != nil {
+			return nil, err
+		}
+	}
 	if b, err := m.backUpThroughVM(ctx, r, v, content); !errors.Is(err, errNotTracked) {
 		return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{b}}, err
 	}
@@ -90,6 +97,23 @@ func (m *Manager) backUp(ctx context.Context, v *volume, order *berthv1.VolumeOr
 		return nil, err
 	}
 	return &berthv1.VolumeResult{Backups: []*berthv1.VolumeBackup{<-saved}}, nil
+}
+
+// describeDirectory measures a directory. If it has the disks of VMs that do not run, it must stay unused during its backup.
+func (m *Manager) describeDirectory(ctx context.Context, v *volume, c *backup.Content) error {
+	b := m.directories()
+	if err := b.Find(v.image); err != nil {
+		return err
+	}
+	// The record has no usage until the leader has polled it.
+	if used, err := tree.Scan(ctx, b.Path(v.image)); err == nil {
+		c.SizeMiB = max(bytesize.CeilMiB(used), 1)
+	}
+	if v.state.GetInstance() == nil || len(v.state.GetWriters()) > 0 || len(persist.DiskTasks(persist.DiskRoot(b.Path(v.image)))) == 0 {
+		return nil
+	}
+	c.CheckIdle = b.WatchUnlent(v.image)
+	return c.CheckIdle()
 }
 
 // errNotTracked means that no VM can provide a volume's content now.
@@ -173,10 +197,10 @@ func (m *Manager) restore(ctx context.Context, v *volume, order *berthv1.VolumeO
 			}
 		}
 		if !v.isDisk() {
-			if err := found.RestoreDir(ctx, path); err != nil || v.state.GetInstance() == nil {
+			if err := found.RestoreDir(ctx, path); err != nil || v.state.GetInstance() == nil || found.Idle() {
 				return err
 			}
-			return persist.MarkAllUntrusted(path) // tasks wrote every file of a sticky disk's backup
+			return persist.MarkAllUntrusted(path) // tasks may have written every file
 		}
 		x := &member{volume: v}
 		reportTo(stream, []*member{x})

@@ -83,7 +83,8 @@ func uncoveredProblem(r *feature.Report, namespace string, names []string) featu
 	policy, reason := projectpolicy.Of(r.View, namespace).Backup()
 	switch p.Cause = reason; {
 	case policy != nil:
-		p.Cause, p.NextStep = "a volume that is not in a pool cannot be backed up", "copy the data to a volume with a size"
+		p.Cause = "a volume that is not in a pool cannot be backed up, nor can a stopped job's disks on shared storage"
+		p.NextStep = "copy the data to a volume with a size, or start the job"
 	case projectpolicy.FirstTarget(r.View, namespace) == "":
 		p.NextStep = "have an operator declare a backup_target for the namespace (docs/workloads/backups.md), or opt out with an empty backup block"
 	default:

@@ -95,7 +95,8 @@ func (x inventory) volume(v *berthv1.Volume) subject {
 		Effective: x.rules.Volume(v), kind: kindVolume, namespace: v.GetNamespace(), name: v.GetName(), id: v.GetState().GetId(),
 		fault: v.GetState().GetBackupError(), volume: v,
 	}
-	s.due = x.latest.dueSince(s.id, x.rules.VolumeDue(v, s.Effective), v.GetState().GetLastBackup() != nil)
+	// The last backup of a VM's disks as a volume may be from an earlier stop of its job.
+	s.due = x.latest.dueSince(s.id, x.rules.VolumeDue(v, s.Effective), v.GetState().GetLastBackup() != nil && !x.rules.OnlyVMDisks(v))
 	return s
 }
 

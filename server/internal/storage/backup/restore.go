@@ -47,6 +47,8 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	case min(view.FeatureLevel(), node.AgentFeatureLevel()) < volumerules.RestoreLevel:
 		err = problem.New(problem.Unsupported, "disks", "restoring single disks in place needs feature level %d", volumerules.RestoreLevel).
 			WithRemedy("upgrade the servers and the agent on %s", node.GetName())
+	case slices.ContainsFunc(q.GetDisks(), func(disk string) bool { return slices.Contains(vm.OwnDisks(), disk) }):
+		err = checkOwnDisks(vm, b, q.GetDisks())
 	default:
 		parts, err = selectedVolumes(view, vm, b, q.GetDisks())
 	}
@@ -157,11 +159,8 @@ func splitVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup) (r
 
 // restoredVolumes returns the volumes that a restore overwrites, and sets the backup's OmittedDisks to the others.
 func restoredVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup) (parts []*berthv1.VMSnapshotVolume, _ error) {
-	for _, name := range vm.OwnDisks() {
-		if f := b.VolumeDisk(name); f != nil {
-			return nil, problem.New(problem.Conflict, "id", "disk %q is a disk of the VM's own, but was volume %q in the backup", name, f.GetVolume()).
-				WithRemedy("make it a volume again, or restore that disk as a new volume with -disk and -to")
-		}
+	if err := checkWereOwn(b, vm.OwnDisks()); err != nil {
+		return nil, err
 	}
 	parts, b.OmittedDisks = splitVolumes(s, vm, b)
 	if len(b.GetDisks()) > 0 && !slices.ContainsFunc(parts, func(p *berthv1.VMSnapshotVolume) bool { return p.GetDisk() != "" }) &&
@@ -174,19 +173,12 @@ func restoredVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup)
 
 // selectedVolumes is like restoredVolumes for some disks. It fails unless a restore may overwrite each of them.
 func selectedVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup, disks []string) (parts []*berthv1.VMSnapshotVolume, _ error) {
-	var inBackup []string
-	for _, f := range b.GetDisks() {
-		inBackup = append(inBackup, f.GetName())
+	if err := checkInBackup(b, disks); err != nil {
+		return nil, err
 	}
 	restorable, _ := splitVolumes(s, vm, b)
 	for _, disk := range disks {
-		switch {
-		case !slices.Contains(inBackup, disk):
-			return nil, problem.New(problem.NotFound, "disks", "backup %s has no disk %.80q", b.GetId(), disk).WithRemedy("use %s", rpc.OrList(inBackup))
-		case slices.Contains(vm.OwnDisks(), disk):
-			return nil, problem.New(problem.Unsupported, "disks", "disk %q is not a volume, so it can be restored only with the whole VM", disk).
-				WithRemedy("restore all disks, or restore that one as a new volume with -to")
-		case !slices.ContainsFunc(restorable, func(p *berthv1.VMSnapshotVolume) bool { return p.GetDisk() == disk }):
+		if !slices.ContainsFunc(restorable, func(p *berthv1.VMSnapshotVolume) bool { return p.GetDisk() == disk }) {
 			return nil, problem.New(problem.Conflict, "disks", "the VM has no writable disk %q whose volume is the one in the backup", disk).
 				WithRemedy("restore it as a new volume with -to")
 		}
@@ -209,4 +201,41 @@ func selectedVolumes(s volumerules.State, vm *volumerules.VM, b *berthv1.Backup,
 			WithRemedy("use -disk %s", strings.Join(slices.Concat(disks, incomplete), ","))
 	}
 	return parts, nil
+}
+
+// checkOwnDisks returns an error unless the node can replace each of the selected disks with its file in a backup.
+func checkOwnDisks(vm *volumerules.VM, b *berthv1.Backup, disks []string) error {
+	if err := checkInBackup(b, disks); err != nil {
+		return err
+	}
+	for _, disk := range disks {
+		if !slices.Contains(vm.OwnDisks(), disk) {
+			return problem.New(problem.Invalid, "disks", "the selection has disks of the VM's own, but %q is not one", disk).WithRemedy("restore it separately, or restore the whole VM")
+		}
+	}
+	return checkWereOwn(b, disks)
+}
+
+func checkInBackup(b *berthv1.Backup, disks []string) error {
+	var names []string
+	for _, f := range b.GetDisks() {
+		names = append(names, f.GetName())
+	}
+	for _, disk := range disks {
+		if !slices.Contains(names, disk) {
+			return problem.New(problem.NotFound, "disks", "backup %s has no disk %.80q", b.GetId(), disk).WithRemedy("use %s", rpc.OrList(names))
+		}
+	}
+	return nil
+}
+
+// checkWereOwn refuses the VM's own disks that were volumes in a backup.
+func checkWereOwn(b *berthv1.Backup, disks []string) error {
+	for _, name := range disks {
+		if f := b.VolumeDisk(name); f != nil {
+			return problem.New(problem.Conflict, "id", "disk %q is a disk of the VM's own, but was volume %q in the backup", name, f.GetVolume()).
+				WithRemedy("make it a volume again, or restore that disk as a new volume with -disk and -to")
+		}
+	}
+	return nil
 }

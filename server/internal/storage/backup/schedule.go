@@ -116,7 +116,7 @@ func (s *scheduler) changed(c *state.Change, add func(scheduleKey)) {
 				addJob(job, add)
 			}
 		}
-		if item.GetSpecRevision() == c.Revision { // the policy of its sticky disks may have changed
+		if item.GetSpecRevision() == c.Revision || item.GetStopped() != before.GetStopped() { // the policy of its disks may have changed
 			for v := range lineage.VolumesOfJob(s.Store.View(), item.GetNamespace(), item.GetName()) {
 				add(keyOf(kindVolume, v.GetNamespace(), v.GetName()))
 			}

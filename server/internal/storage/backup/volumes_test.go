@@ -149,6 +149,22 @@ func TestRestoreOfSingleDisks(t *testing.T) {
 	}
 }
 
+func TestRestoreOfOwnDisks(t *testing.T) {
+	task := &berthv1.Task{Name: "t", Driver: "qemu", Config: resource.Encode(&berthv1.QemuConfig{
+		Image: "debian", Disks: []*berthv1.QemuDisk{{Name: "adopted", SizeMib: 1}, {Name: "added", SizeMib: 1}},
+	})}
+	vm := &volumerules.VM{Task: task, Group: &berthv1.Group{Tasks: []*berthv1.Task{task}}}
+	b := &berthv1.Backup{Disks: []*berthv1.BackupDisk{{Name: "root"}, {Name: "adopted", Settings: &berthv1.VolumeSpec{}}, {Name: "volume", Settings: &berthv1.VolumeSpec{}}}}
+	if err := checkOwnDisks(vm, b, []string{"root"}); err != nil {
+		t.Error(err)
+	}
+	for disk, want := range map[string]problem.Kind{"added": problem.NotFound, "adopted": problem.Conflict, "volume": problem.Invalid} {
+		if err := checkOwnDisks(vm, b, []string{"root", disk}); !problem.Is(err, want) {
+			t.Errorf("disk %q: %v, want %s", disk, err, want)
+		}
+	}
+}
+
 func TestNewestMatch(t *testing.T) {
 	all := []*berthv1.Backup{{Id: "1"}, {Id: "2"}, {Id: "3", OtherVm: true}, {Id: "4", Foreign: true}}
 	for id, want := range map[string]string{"": "2", "1": "1", "3": "3", "5": ""} {

@@ -165,7 +165,8 @@ func (r *Resolver) Volume(v *berthv1.Volume) Effective {
 	return r.resolve(v.GetNamespace(), block)
 }
 
-// instanceVolume returns the policy of an instance's directory. The backups of a VM include its disks.
+// instanceVolume returns the policy of an instance's directory. The backups of a VM include its disks, until its job
+// is stopped.
 func (r *Resolver) instanceVolume(v *berthv1.Volume) Effective {
 	i := volumerules.InstanceOf(v)
 	job := r.view.Job(v.GetNamespace(), i.GetJob())
@@ -174,8 +175,12 @@ func (r *Resolver) instanceVolume(v *berthv1.Volume) Effective {
 		return Effective{Origin: Own}
 	case g.HasStickyFiles() && !volumerules.OnlyShared(v):
 		return r.resolve(v.GetNamespace(), g.GetBackup())
-	default:
+	case !job.GetStopped():
 		return Effective{Policy: r.Group(job, g).Policy, Origin: VM}
+	case volumerules.OnlyShared(v) && r.Group(job, g).Scheduled(): // only the VM can read its disks on shared storage
+		return Effective{}
+	default:
+		return r.Group(job, g)
 	}
 }
 

@@ -117,6 +117,24 @@ func TestVMPolicy(t *testing.T) {
 	}
 }
 
+func TestOwnDisksOfAStoppedJob(t *testing.T) {
+	const group = `"name": "g", "count": 1, "tasks": [{"driver": "qemu", "config": {"image": "debian"}}]`
+	for name, c := range map[string]struct{ job, backup, node, want string }{
+		"running":           {node: "n1", want: "vm 0 2 * * * default"},
+		"stopped":           {job: `"stopped": true,`, node: "n1", want: "project 0 2 * * * default"},
+		"with its own":      {job: `"stopped": true,`, node: "n1", backup: "," + hourly, want: "own @hourly default"},
+		"opted out":         {job: `"stopped": true,`, node: "n1", backup: "," + optOut, want: "own off"},
+		"on shared storage": {job: `"stopped": true,`, want: "uncovered"},
+	} {
+		job := parse(t, &berthv1.Job{}, c.job+`"namespace": "shop", "name": "db", "groups": [{`+group+c.backup+`}]`)
+		r := In(world(t, []*berthv1.Job{job}, target))
+		v := &berthv1.Volume{Namespace: "shop", NodeId: c.node, Spec: &berthv1.VolumeSpec{}, State: &berthv1.VolumeState{Instance: &berthv1.InstanceVolume{Job: "db", Group: "g"}}}
+		if e := r.Volume(v); format(e) != c.want || r.VolumeDue(v, e).IsZero() == e.Scheduled() || !r.OnlyVMDisks(v) {
+			t.Errorf("%s: got %q, due at %v; want %q", name, format(e), r.VolumeDue(v, e), c.want)
+		}
+	}
+}
+
 func TestOldDataIsNotLateForANewTarget(t *testing.T) {
 	r := In(world(t, nil, target))
 	v := &berthv1.Volume{Namespace: "shop", Name: "data", Spec: &berthv1.VolumeSpec{}, CreateTime: timestamppb.New(declared.AddDate(-1, 0, 0))}

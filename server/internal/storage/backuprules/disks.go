@@ -70,3 +70,14 @@ func diskOf(job *berthv1.Job, volume string, index uint32) instanceDisk {
 	}
 	return instanceDisk{}
 }
+
+// OnlyVMDisks reports whether a volume is that of an instance which keeps nothing but the disks of its VMs. Its files
+// are consistent only while no allocation uses it.
+func (r *Resolver) OnlyVMDisks(v *berthv1.Volume) bool {
+	i := volumerules.InstanceOf(v)
+	if i == nil {
+		return false
+	}
+	g := r.view.Job(v.GetNamespace(), i.GetJob()).GroupNamed(i.GetGroup())
+	return g.HasPersistentDisks() && !g.HasStickyFiles()
+}

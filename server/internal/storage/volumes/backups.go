@@ -77,6 +77,9 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 		return nil, err
 	}
 	view, order, began := m.cfg.Store.View(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_backup, Sparse: true}, timestamppb.Now()
+	if err := checkNoVM(view, v); err != nil {
+		return nil, err
+	}
 	target = cmp.Or(target, nextTarget(view, v))
 	access, err := m.BackupAccess(view, v.GetNamespace(), target)
 	if err != nil {
@@ -124,6 +127,15 @@ func (m *Manager) Backup(ctx context.Context, v *berthv1.Volume, target string) 
 	})
 }
 
+// checkNoVM refuses a volume whose content only the backup of a VM can capture.
+func checkNoVM(view *state.View, v *berthv1.Volume) error {
+	if !volumerules.OnlyShared(v) && (!backuprules.In(view).OnlyVMDisks(v) || !volumerules.InUse(view, v)) {
+		return nil
+	}
+	return problem.New(problem.Conflict, "name", "volume %s holds the disks of VM %s, which are in use or on shared storage", v.GetName(), volumerules.AsRetained(v).Instance()).
+		WithRemedy("back up the running VM with %s ALLOC", problem.Command("berth backup create"))
+}
+
 func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {
 	if len(result.GetBackups()) == 0 {
 		return nil, problem.New(problem.Internal, "", "the agent did not name the backup")
@@ -136,7 +148,7 @@ func firstBackup(result *berthv1.VolumeResult) (*berthv1.VolumeBackup, error) {
 func (m *Manager) BackupNode(view *state.View, v *berthv1.Volume) (id string, ready bool) {
 	_, running := m.backingUp.Load(v.GetState().GetId())
 	id, _ = nodeFor(view, v) // Backup returns the error
-	return id, !running && v.GetStatus() == berthv1.Volume_ready && !volumerules.Lags(view, v)
+	return id, !running && v.GetStatus() == berthv1.Volume_ready && !volumerules.Lags(view, v) && checkNoVM(view, v) == nil
 }
 
 // NoteBackupError shows the failure of a scheduled backup in a volume's status.

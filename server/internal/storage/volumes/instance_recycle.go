@@ -146,14 +146,11 @@ func restoredTo(view *state.View, v *berthv1.Volume, head *berthv1.Alloc, task s
 	return next, also
 }
 
-// UnpackForInstance restores a backup as an item of the recycle bin that belongs to the instance of a sticky disk.
+// UnpackForInstance restores a backup as an item of the recycle bin that belongs to the instance of a volume.
 // spec must come from RestoreSpec.
 func (m *Manager) UnpackForInstance(ctx context.Context, current *berthv1.Volume, spec *berthv1.VolumeSpec, node *berthv1.Node, dryRun bool) (_ *berthv1.Volume, err error) {
 	view, i := m.cfg.Store.View(), volumerules.InstanceOf(current)
-	switch g := view.Job(current.GetNamespace(), i.GetJob()).GroupNamed(i.GetGroup()); {
-	case g.HasPersistentDisks(): // a copy of a running VM's files is not consistent
-		return nil, volumerules.ErrInstanceVolume(current).WithRemedy("restore a backup of the VM, or restore this one under another name")
-	case !WantsDirectory(spec):
+	if !WantsDirectory(spec) {
 		return nil, volumerules.ErrInstanceVolume(current).WithRemedy("restore the backup of a directory without a size, or restore it under another name")
 	}
 	if err := volumerules.CheckDirectorySpec(spec); err != nil {
@@ -171,7 +168,10 @@ func (m *Manager) UnpackForInstance(ctx context.Context, current *berthv1.Volume
 	}, node)
 	v.Spec.Restore, v.Spec.Backup = spec.GetRestore(), &berthv1.BackupPolicy{Target: targetOf(view, current.GetNamespace(), spec)}
 	volumerules.NameInstanceVolume(view, v)
-	return m.createRecord(ctx, view, v, dryRun)
+	if v, err = m.createRecord(ctx, view, v, dryRun); err != nil || dryRun {
+		return v, err
+	}
+	return v, m.checkUnpacked(ctx, v)
 }
 
 // StartEmpty gives a new volume to an allocation that waits for its instance's data.

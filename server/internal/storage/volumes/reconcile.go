@@ -168,7 +168,7 @@ func (m *Manager) create(ctx context.Context, view *state.View, v *berthv1.Volum
 	}
 	result, err := m.order(ctx, view, wanted, node, order)
 	if err != nil {
-		return m.noteOutcome(ctx, order.GetBackupScope().GetTarget(), err)
+		return m.keepRestoring(view, v, m.noteOutcome(ctx, order.GetBackupScope().GetTarget(), err))
 	}
 	exact := result.GetExact() && spec.GetEncrypted() && volumerules.ContentWarning(view, source) == ""
 	return m.set(ctx, v, func(next *berthv1.Volume) {

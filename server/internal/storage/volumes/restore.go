@@ -194,3 +194,36 @@ func (m *Manager) errNoBackup(ctx context.Context, namespace, target, name, id s
 	}
 	return err.WithRemedy("run `%s -target %s %s` to give this namespace all backups of that owner", problem.Command("berth backup adopt"), target, owners[0])
 }
+
+// checkUnpacked discards an unpacked backup that would leave the VMs of its instance without their disks.
+func (m *Manager) checkUnpacked(ctx context.Context, v *berthv1.Volume) error {
+	view, i := m.cfg.Store.View(), volumerules.InstanceOf(v)
+	g := view.Job(v.GetNamespace(), i.GetJob()).GroupNamed(i.GetGroup())
+	if !g.HasPersistentDisks() {
+		return nil
+	}
+	if err := m.checkUsable(ctx, view, v, g); err == nil || problem.From(err).Field != "disk_id" {
+		return err
+	}
+	if err := m.Discard(ctx, v); err != nil {
+		return err
+	}
+	return problem.New(problem.Conflict, "id", "the backup has none of the VM disks of %s; a volume's backup has them only if the job was stopped", volumerules.AsRetained(v).Instance()).
+		WithRemedy("restore a backup of the VM, or restore this one under another name")
+}
+
+// keepRestoring returns the error of an attempt to create a volume. A restore outlasts the outage of its node, and
+// whatever is still unavailable when the node returns, so those errors are not refusals.
+func (m *Manager) keepRestoring(view *state.View, v *berthv1.Volume, err error) error {
+	if v.GetSpec().GetRestore() == "" || !hadNoEffect(err) {
+		return err
+	}
+	cause, last := problem.From(err), m.failure(v, stepCreate)
+	_, unreachable := nodeFor(view, v)
+	removed := v.GetNodeId() != "" && view.Node(v.GetNodeId()) == nil
+	resumed := last != nil && !hadNoEffect(last.err)
+	if unreachable != nil && !removed || resumed && cause.Kind == problem.Unavailable && cause.Field != "repository" { // damage is permanent
+		return cause
+	}
+	return err
+}
