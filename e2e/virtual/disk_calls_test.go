@@ -33,9 +33,18 @@ type callRule struct {
 
 func exercisedBy(ops ...func(*markedVM)) callRule { return callRule{ops: ops} }
 
+// ofVM returns an operation that skips instances without a VM.
+func ofVM(op func(*markedVM)) func(*markedVM) {
+	return func(v *markedVM) {
+		if !v.files {
+			op(v)
+		}
+	}
+}
+
 // callRules has a rule for every public RPC other than a GET, or for its whole service.
 var callRules = map[string]callRule{
-	"JobService/RegisterJob":   exercisedBy((*markedVM).update, (*markedVM).newImage, (*markedVM).keepOld, (*markedVM).renameTask, (*markedVM).loosen),
+	"JobService/RegisterJob":   exercisedBy((*markedVM).update, ofVM((*markedVM).newImage), (*markedVM).keepOld, ofVM((*markedVM).renameTask), ofVM((*markedVM).loosen)),
 	"JobService/StopJob":       exercisedBy(func(v *markedVM) { v.stop(false); v.run() }, (*markedVM).purge),
 	"JobService/ScaleJob":      exercisedBy((*markedVM).scale),
 	"JobService/RevertJob":     exercisedBy((*markedVM).revertJob),
@@ -47,11 +56,11 @@ var callRules = map[string]callRule{
 	"JobService/ForceSchedule": {harmless: "creates a new job"},
 
 	"AllocService/StopAlloc":           exercisedBy((*markedVM).reschedule),
-	"AllocService/MigrateAlloc":        exercisedBy((*markedVM).migrateVM),
+	"AllocService/MigrateAlloc":        exercisedBy(ofVM((*markedVM).migrateVM)),
 	"AllocService/RestartAlloc":        exercisedBy((*markedVM).restartVM),
-	"AllocService/PowerAlloc":          exercisedBy((*markedVM).powerCycle),
-	"AllocService/ControlAlloc":        exercisedBy((*markedVM).control),
-	"AllocService/RevertAlloc":         exercisedBy((*markedVM).snapshots),
+	"AllocService/PowerAlloc":          exercisedBy(ofVM((*markedVM).powerCycle)),
+	"AllocService/ControlAlloc":        exercisedBy(ofVM((*markedVM).control)),
+	"AllocService/RevertAlloc":         exercisedBy(ofVM((*markedVM).snapshots)),
 	"AllocService/SnapshotAlloc":       {harmless: "exercised with RevertAlloc"},
 	"AllocService/DeleteAllocSnapshot": {harmless: "exercised with RevertAlloc"},
 	"AllocService/SetAllocHealth":      {harmless: "only advances or fails a deployment"},
@@ -93,8 +102,8 @@ var callRules = map[string]callRule{
 	"PeeringService/CreatePeeringToken": {harmless: "affects no allocation"},
 	"PeeringService/JoinPeering":        {harmless: "affects no allocation"},
 
-	"BackupService/RestoreAlloc":  exercisedBy((*markedVM).restoreInPlace),
-	"BackupService/StageBackup":   exercisedBy(func(v *markedVM) { v.restoreAsJob(false) }, func(v *markedVM) { v.restoreAsJob(true) }),
+	"BackupService/RestoreAlloc":  exercisedBy(ofVM((*markedVM).restoreInPlace)),
+	"BackupService/StageBackup":   exercisedBy(ofVM(func(v *markedVM) { v.restoreAsJob(false) }), ofVM(func(v *markedVM) { v.restoreAsJob(true) })),
 	"BackupService/BackupAlloc":   {harmless: "exercised with RestoreAlloc"},
 	"BackupService/VerifyBackup":  {harmless: "changes nothing"},
 	"BackupService/CaptureImages": {harmless: "only reads disks"},
@@ -139,8 +148,9 @@ var otherObjects = callRule{harmless: "does not manage VMs"}
 // faultOperations are the events that no call causes.
 var faultOperations = []diskOperation{
 	{"guest poweroff", (*markedVM).powerOff},
-	{"host reboot", func(v *markedVM) { v.outage(true) }},
-	{"agent outage", func(v *markedVM) { v.outage(false) }},
+	{"host reboot", func(v *markedVM) { v.outage(true, time.Minute) }},
+	{"agent outage", func(v *markedVM) { v.outage(false, time.Minute) }},
+	{"long outage", func(v *markedVM) { v.outage(v.rng.IntN(2) == 0, longOutage) }},
 	{"upgrade from feature level 4", (*markedVM).upgrade},
 }
 
@@ -267,7 +277,11 @@ func (v *markedVM) renameGroup() {
 	for _, names := range [][2]string{{"other", "renamed"}, {"g", "t"}} {
 		old := v.runningID()
 		v.group, v.task = names[0], names[1]
-		v.replace()
+		if v.files {
+			v.confirm()
+		} else {
+			v.replace()
+		}
 		q := &berthv1.RestoreRetainedDiskRequest{DiskId: v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == old }), AllocId: v.runningID()}
 		v.whileProtected(func() { v.wantRefused(v.recycle().RestoreRetainedDisk(v.t.Context(), q)) })
 		v.must(v.recycle().RestoreRetainedDisk(v.t.Context(), q))
@@ -292,7 +306,10 @@ func (v *markedVM) removeHost() {
 		time.Sleep(longOutage)
 		v.wantRefused(nodes.RemoveNode(v.t.Context(), remove))
 		r, err := v.recycle().ListRetainedDisks(v.t.Context(), &berthv1.ListRetainedDisksRequest{NodeId: a.GetNodeId()})
-		if v.must(r, err); !slices.ContainsFunc(r.GetInstanceDisks(), func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() && d.GetDisk() == "data" }) {
+		listed := func(d *berthv1.RetainedDisk) bool {
+			return d.GetAllocId() == a.GetId() && (v.files || d.GetDisk() == "data")
+		}
+		if v.must(r, err); !slices.ContainsFunc(r.GetInstanceDisks(), listed) {
 			v.t.Errorf("the disks on the node are %v", r.GetInstanceDisks())
 		}
 	})

@@ -130,7 +130,7 @@ func fieldOperations(t *testing.T) (all []diskOperation) {
 			t.Errorf("fieldRules does not say what config.%s does to a VM's disks", path)
 		}
 		if rule.harmless == "" {
-			all = append(all, diskOperation{"config." + path, func(v *markedVM) { v.change(path, rule) }})
+			all = append(all, diskOperation{"config." + path, ofVM(func(v *markedVM) { v.change(path, rule) })})
 		}
 	}
 	for path := range fieldRules {

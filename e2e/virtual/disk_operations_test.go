@@ -43,13 +43,14 @@ func (v *markedVM) powerOff() {
 	v.collect()
 }
 
-func (v *markedVM) outage(reboot bool) {
+// outage stops the instance's host or agent for the given time, and up to 7 minutes more.
+func (v *markedVM) outage(reboot bool, least time.Duration) {
 	_, h := v.find(berthv1.Alloc_running)
 	h.crash()
 	if reboot {
 		h.host.Reboot()
 	}
-	time.Sleep(time.Duration(1+v.rng.IntN(20)) * time.Minute)
+	time.Sleep(least + time.Duration(v.rng.IntN(8))*time.Minute)
 	v.collect()
 	if v.rng.IntN(2) == 0 {
 		v.stop(false)

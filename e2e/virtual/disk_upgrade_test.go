@@ -18,7 +18,7 @@ import (
 )
 
 // upgrade starts the agents on the data of feature level 4, of which the servers have no records. It does so while the
-// VM runs, and while its job is stopped.
+// VM runs, while its job is stopped, and while its disks are in the recycle bin.
 func (v *markedVM) upgrade() {
 	id := v.runningID()
 	v.revertStoredData()
@@ -30,6 +30,14 @@ func (v *markedVM) upgrade() {
 	v.stop(false)
 	v.revertStoredData()
 	v.run()
+	v.wantMarker()
+	id = v.runningID()
+	v.stop(true)
+	v.run()
+	v.want("", "")
+	id = v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == id })
+	v.revertStoredData()
+	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == id }))
 }
 
 func (v *markedVM) revertStoredData() {

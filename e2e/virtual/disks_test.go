@@ -1,7 +1,9 @@
 package virtual
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -20,8 +22,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestMarkedDisksSurviveRandomOperations applies operations to a VM in random order, and crashes
-// agents in between. After each one the VM must run with its identity and with the marker that was
+// TestMarkedDisksSurviveRandomOperations applies operations to each kind of instance in random order, and crashes
+// agents in between. After each one the instance must run with its identity and with the marker that was
 // written last, so an outdated copy fails the test just as an empty disk does.
 //
 // The operations follow from the schema: a new field of a VM's config or a new RPC fails the test
@@ -32,12 +34,15 @@ func TestMarkedDisksSurviveRandomOperations(t *testing.T) {
 		return
 	}
 	for seed := range seeds(6) {
-		for _, sticky := range []bool{false, true} {
-			t.Run(fmt.Sprintf("seed-%d-sticky-%t", seed, sticky), func(t *testing.T) {
+		for _, kind := range []instanceKind{{name: "vm"}, {name: "sticky-vm", sticky: true}, {name: "sticky-files", sticky: true, files: true}} {
+			t.Run(fmt.Sprintf("seed-%d-%s", seed, kind.name), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					v := newMarkedVM(t, uint64(seed), sticky)
+					v := newMarkedVM(t, uint64(seed), kind)
 					defer v.close()
 					v.run()
+					if v.files {
+						v.write(persist.IdentityFile, "never changed")
+					}
 					identity := v.read(persist.IdentityFile)
 					for step, i := range v.rng.Perm(len(operations)) {
 						op := operations[i]
@@ -55,11 +60,19 @@ func TestMarkedDisksSurviveRandomOperations(t *testing.T) {
 	}
 }
 
+// instanceKind selects the persistent data of a markedVM.
+type instanceKind struct {
+	name   string
+	sticky bool
+	// files replaces the VM with another task, whose "disks" are files in its sticky disk.
+	files bool
+}
+
 // markedVM is a cluster with one VM job.
 type markedVM struct {
 	*cluster
+	instanceKind
 	rng         *rand.Rand
-	sticky      bool
 	revision    int
 	image       string
 	policy      *berthv1.DisconnectPolicy
@@ -71,8 +84,8 @@ type markedVM struct {
 	edit     func(*berthv1.Group)
 }
 
-func newMarkedVM(t *testing.T, seed uint64, sticky bool) *markedVM {
-	v := &markedVM{cluster: newCluster(t, 1, 3), rng: rand.New(rand.NewPCG(seed, 7)), sticky: sticky, image: "/images/first"}
+func newMarkedVM(t *testing.T, seed uint64, kind instanceKind) *markedVM {
+	v := &markedVM{cluster: newCluster(t, 1, 3), rng: rand.New(rand.NewPCG(seed, 7)), instanceKind: kind, image: "/images/first"}
 	v.group, v.task = "g", "t"
 	for _, a := range v.agents {
 		a.crash()
@@ -111,6 +124,9 @@ func (v *markedVM) job() *berthv1.Job {
 	if v.sticky {
 		g.Stateful = &berthv1.Stateful{StickyDisk: true}
 	}
+	if v.files {
+		task.Driver, task.Config = "mock", &structpb.Struct{}
+	}
 	if v.edit != nil {
 		v.edit(g)
 	}
@@ -131,7 +147,11 @@ func (v *markedVM) confirm() {
 // replace submits a version that replaces disks, which must be refused until it is confirmed.
 func (v *markedVM) replace() {
 	v.t.Helper()
-	if _, err := call(v.cluster, registerJob, &berthv1.RegisterJobRequest{Job: v.job()}); problem.From(err) == nil || problem.From(err).Field != "replace_disks" {
+	_, err := call(v.cluster, registerJob, &berthv1.RegisterJobRequest{Job: v.job()})
+	if err == nil {
+		v.wantMarker() // reports what the version has lost
+	}
+	if err == nil || problem.From(err).Field != "replace_disks" {
 		v.t.Fatalf("got %v, want a refusal to replace disks", err)
 	}
 	v.confirm()
@@ -154,6 +174,9 @@ func (v *markedVM) await(what string, done func() bool) {
 		if time.Now().After(deadline) {
 			for a := range v.leader().proc.Store().View().Allocs("") {
 				v.t.Log(a)
+			}
+			for volume := range v.leader().proc.Store().View().Volumes("") {
+				v.t.Log(volume)
 			}
 			v.t.Fatalf("timed out waiting for %s:\n%s\n%v", what, v.describe(), v.bin())
 		}
@@ -181,21 +204,31 @@ func (v *markedVM) find(status berthv1.Alloc_Status) (alloc *berthv1.Alloc, host
 func (v *markedVM) path(file string) string {
 	v.t.Helper()
 	a, h := v.find(berthv1.Alloc_running)
-	return filepath.Join(persist.DiskDir(filepath.Join(h.dir, "data/allocs", a.GetId(), "shared/data"), v.task), file)
+	dir := filepath.Join(h.dir, "data/allocs", a.GetId(), "shared/data")
+	if !v.files {
+		dir = persist.DiskDir(dir, v.task)
+	}
+	return filepath.Join(dir, file)
 }
 
 func (v *markedVM) read(file string) string {
 	v.t.Helper()
 	b, err := os.ReadFile(v.path(file))
-	v.must(nil, err)
+	if !v.files || !errors.Is(err, fs.ErrNotExist) { // a new sticky disk has no files
+		v.must(nil, err)
+	}
 	return string(b)
+}
+
+func (v *markedVM) write(file, text string) {
+	v.t.Helper()
+	v.must(nil, os.WriteFile(v.path(file), []byte(text), 0o600))
 }
 
 func (v *markedVM) mark(marker string) {
 	v.marker = marker
-	for _, file := range []string{"root.raw", "data.raw"} {
-		v.must(nil, os.WriteFile(v.path(file), []byte(marker), 0o600))
-	}
+	v.write("root.raw", marker)
+	v.write("data.raw", marker)
 }
 
 func (v *markedVM) want(root, data string) {

@@ -209,7 +209,7 @@ func TestStoppedVMWaitsForQuota(t *testing.T) {
 // A replacement would have empty disks.
 func TestStoppedVMWaitsForItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := newMarkedVM(t, 0, false)
+		v := newMarkedVM(t, 0, instanceKind{})
 		defer v.close()
 		v.run()
 		v.mark("before the outage")
