@@ -181,6 +181,7 @@ $(RELEASE_BINARIES): %/.build/berth: | %
 fixtures: $(RELEASE_BINARIES) qemu storage ## Have every release write its data into e2e/testdata/stored again; needs root
 	level=0; for commit in $(RELEASES); do \
 		e2e/testdata/stored/write.sh $(BUILD)/released-$$commit/.build/berth e2e/testdata/stored/$$((++level))-$$commit.tar.gz; \
+		e2e/testdata/stored/write_disks.sh $(BUILD)/released-$$commit/.build/berth e2e/testdata/stored/disks/$$level-$$commit.tar.gz; \
 	done
 
 .PHONY: compat

@@ -28,10 +28,12 @@ check_records() {
 	fi
 }
 
-# disk_starts_with TEXT FILE checks the first bytes of a VM's disk.
-disk_starts_with() {
+# disk_has TEXT FILE checks all bytes of a VM's disk of 1 MiB, which has zeros after the text.
+disk_has() {
 	qemu-img convert -U -O raw "$2" tmp/disk.raw
-	[ "$(head -c 5 tmp/disk.raw | tr '\0' 0)" = "$1" ] || fail "$2 does not start with $1"
+	printf %s "$1" >tmp/want.raw
+	truncate -s 1M tmp/want.raw
+	cmp tmp/want.raw tmp/disk.raw || fail "$2 has changed"
 }
 
 echo 'The log replays, and the server works while the node has its old level'
@@ -87,13 +89,13 @@ berth job run -wait 120s -var memory=96MiB vm.hcl
 running vm >vm-id
 refute "$first" cat vm-id
 expect "^$before$" identity
-disk_starts_with first "$(vm_disk root)"
-disk_starts_with ZZZZZ "$(vm_disk data)"
+disk_has first "$(vm_disk root)"
+disk_has "$(printf 'Z%.0s' {1..512})" "$(vm_disk data)"
 
 echo "The release's incremental backup restores"
 berth backup restore -yes -id "$second" "$(cat vm-id)"
-disk_starts_with first "$(vm_disk root)"
-disk_starts_with 00000 "$(vm_disk data)"
+disk_has first "$(vm_disk root)"
+disk_has '' "$(vm_disk data)"
 
 [ "$level" -ge 3 ] || exit 0
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced by write.sh and check.sh, whose arguments are BERTH FIXTURE. It runs the script again on a freshly booted host:
+# Sourced by the write and check scripts, whose arguments are BERTH FIXTURE. It runs the script again on a freshly booted host:
 # in namespaces of its own, with a copy of this directory at /srv, because stored data has absolute paths.
 set -euo pipefail
 
@@ -71,6 +71,22 @@ start_agent() {
 }
 
 stop() { kill "${pids[$1]}" && wait "${pids[$1]}"; }
+
+# power_off stops the daemons and all tasks.
+power_off() {
+	stop n1
+	stop s1
+	kill -TERM -1
+	await '^0$' sh -c 'pgrep -c "qemu|sleep" || true'
+	sync # the filesystems of volumes are still mounted
+}
+
+# pack PATH... writes the fixture, which has the data directories and the given paths. Programs are recreated.
+pack() {
+	find n1 -type f -perm /111 -delete
+	find s1 n1 "$@" -type f -size +64k -exec fallocate --dig-holes {} \;
+	tar --sparse --numeric-owner --sort=name --warning=no-file-ignored -cf - s1 n1 "$@" | gzip -9n >written.tar.gz
+}
 
 # running JOB prints the ID of the job's running allocation.
 running() { berth alloc status -filter "job == \"$1\" and status == \"running\"" -t '{{range .}}{{.id}}{{end}}'; }

@@ -46,11 +46,7 @@ fi
 
 # The host shuts down. The snapshot is saved from a copy, because saving lets a server skip its log at the next start.
 running vm >vm-id
-stop n1
-stop s1
-kill -TERM -1
-await '^0$' sh -c 'pgrep -c "qemu|sleep" || true'
-sync # the filesystems of volumes are still mounted
+power_off
 cp -a s1 s1.log-only
 start_server
 berth operator snapshot save released.snap
@@ -61,9 +57,7 @@ mv s1.log-only s1
 # This is newer than the VM's backups.
 qemu-io -c 'write -P 0x5a 0 512' "$(vm_disk data)"
 
-# Programs and caches are recreated. The encrypted volume's data is large, and only its record is of interest.
-find n1 -type f -perm /111 -delete
+# The encrypted volume's data is large, and only its record is of interest.
 grep -rlaZ '^LUKS' n1/pools 2>/dev/null | xargs -0r rm || true
-find s1 n1 backups -type f -size +64k -exec fallocate --dig-holes {} \;
 shopt -s nullglob
-tar --sparse --numeric-owner --sort=name --warning=no-file-ignored -cf - s1 n1 backups share released.snap ./*-id ./password* | gzip -9n >written.tar.gz
+pack backups share released.snap ./*-id ./password*
