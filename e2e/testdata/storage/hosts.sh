@@ -60,7 +60,8 @@ one_host() {
 	grep -q 'no redundancy' "$LAB/out" || fail 'the lack of redundancy is not reported'
 	[ "$(admin h1 ceph osd ls | wc -l)" = 1 ] || fail 'the crash has left a second OSD'
 	write_witness
-	show berth volume create -pool ceph -size 16MiB -content disk data
+	show berth volume create -size 16MiB -content disk data
+	prints '^ceph$' berth volume status -t '{{.state.pool}}' data || fail 'the new pool is not the default'
 }
 
 files() {
