@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/internal/lib/controller"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
@@ -31,6 +33,9 @@ func (m *Manager) settleInstances(ctx context.Context, job controller.Key) (_ ti
 		next := claims.Settle(v, time.Now())
 		if next != v {
 			err := m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: cmp.Or(next, v), CheckRevision: v.GetModifyRevision(), Remove: next == nil})
+			if next == nil && err == nil {
+				err = m.keepIfNodeReturned(ctx, v)
+			}
 			if !changedConcurrently(err) { // otherwise that change repeats this call
 				failure = cmp.Or(failure, err)
 			}
@@ -40,6 +45,19 @@ func (m *Manager) settleInstances(ctx context.Context, job controller.Key) (_ ti
 		}
 	}
 	return 0, failure
+}
+
+// keepIfNodeReturned stores a removed record again if its node has registered meanwhile. That node may already have
+// reported the volume, and reports it only once in a session.
+func (m *Manager) keepIfNodeReturned(ctx context.Context, removed *berthv1.Volume) error {
+	view := m.cfg.Store.View()
+	if view.Node(removed.GetNodeId()) == nil {
+		return nil
+	}
+	v := proto.CloneOf(removed)
+	v.State.Writers, v.State.Instance.Reason = nil, cmp.Or(v.State.Instance.Reason, lineage.ReasonLeftBehind)
+	volumerules.NameInstanceVolume(view, v)
+	return m.replace(ctx, nil, v)
 }
 
 // jobsWithVolumes is the source of the jobs that have instance volumes. It follows jobs, nodes and allocations only once
