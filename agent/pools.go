@@ -21,6 +21,7 @@ func (a *Agent) newPools() *manager.Manager {
 		NodeID: a.store.NodeID(), NodeName: cmp.Or(a.cfg.Name, hostname), DataDir: a.cfg.DataDir, RunDir: poolsRunDir(a.store.NodeID()),
 		Storage: a.cfg.Storage, Servers: poolServers{a}, Images: poolServers{a}, VMs: a.vmsOf, Log: a.log,
 		BackupPlaces: a.cfg.Backups, Egress: a.cfg.Egress,
+		Fail: func(alloc, reason string) { a.runner.Fail(alloc, reason) },
 		OnChange: func() {
 			if a.node.Load() != nil {
 				a.republish()

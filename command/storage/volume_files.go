@@ -13,8 +13,9 @@ import (
 )
 
 func volumeDeleteFiles(a *cli.App) *cobra.Command {
-	cmd := a.Remote("delete-files NAME PATH...", "Delete files and directories in a shared volume",
-		"Use it while the volume is read-only because it exceeds its size. Paths start at the volume's root. The files do not go to the recycle bin.",
+	cmd := a.Remote("delete-files NAME PATH...", "Delete files and directories in a volume that is too full",
+		"Use it while a shared volume is read-only because it exceeds its size, or while a directory or sticky disk has grown past the storage quota. "+
+			"Paths start at the volume's root. The files do not go to the recycle bin.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := a.Confirm("Permanently delete %s in volume %s?", strings.Join(args[1:], ", "), args[0]); err != nil {
 				return err
@@ -28,7 +29,11 @@ func volumeDeleteFiles(a *cli.App) *cobra.Command {
 			if warning := v.GetState().GetSizeWarning(); warning != "" {
 				a.Warn([]string{warning})
 			}
-			return a.Report(v, "Volume %s now holds %s of %s.", v.GetName(), ui.MiB(v.GetState().GetUsedMib()), ui.MiB(v.GetSpec().GetSizeMib()))
+			limit := ""
+			if size := v.GetSpec().GetSizeMib(); size > 0 {
+				limit = " of " + ui.MiB(size)
+			}
+			return a.Report(v, "Volume %s now holds %s%s.", v.GetName(), ui.MiB(v.GetState().GetUsedMib()), limit)
 		})
 	cmd.Example = "  berth volume delete-files checkpoints run-1 run-2/step-100.pt"
 	return a.WithOutput(a.WithYes(cmd))

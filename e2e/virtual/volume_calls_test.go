@@ -51,7 +51,7 @@ var volumeRules = map[string]volumeRule{
 	"VolumeService/CreateVolume": modelledBy(opCreate, volumeOperation{"clone", (*volumeModel).clone},
 		volumeOperation{"restore a backup", (*volumeModel).restoreByID}, volumeOperation{"restore by name", (*volumeModel).restoreByName}),
 	"VolumeService/DeleteVolume":      modelledBy(opRecreate),
-	"VolumeService/DeleteVolumeFiles": {harmless: "needs a shared volume; see volume_shared_size.txtar"},
+	"VolumeService/DeleteVolumeFiles": {harmless: "needs a shared volume or a directory above its quota; see volume_shared_size.txtar"},
 	"VolumeService/RenameVolume":      modelledBy(opRename),
 	"VolumeService/RestoreVolume":     modelledBy(volumeOperation{"undelete", (*volumeModel).undelete}),
 	"VolumeService/UpdateVolume": modelledBy(volumeOperation{"grow", (*volumeModel).grow}, volumeOperation{"move", (*volumeModel).move},

@@ -119,7 +119,7 @@ groups:
           summary: The backup of volume {{ $labels.namespace }}/{{ $labels.volume }} is more than an hour late.
 
       - alert: BerthVolumeOverSize
-        expr: berth_volume_used_bytes > berth_volume_size_bytes
+        expr: berth_volume_used_bytes > (berth_volume_size_bytes > 0)
         for: 5m
         labels: { severity: warning }
         annotations:

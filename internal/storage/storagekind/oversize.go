@@ -9,9 +9,16 @@ import (
 )
 
 // OversizeReason explains, as the predicate of a sentence, why tasks cannot write to a volume.
-const OversizeReason = "is read-only because it exceeds its size; grow it with berth volume resize, or use berth volume delete-files"
+func OversizeReason(v *berthv1.Volume) string {
+	if v.GetState().GetDirectory() {
+		return "has grown past the namespace's storage quota, so no task may write to it; " +
+			"use berth volume delete-files, delete other data, or ask an operator to raise the quota"
+	}
+	return "is read-only because it exceeds its size; grow it with berth volume resize, or use berth volume delete-files"
+}
 
-// Oversize reports whether a shared volume held more than its current size at its last measurement.
+// Oversize reports whether a shared volume held more than its current size at its last measurement, or a directory
+// has grown past its namespace's quota.
 func Oversize(v *berthv1.Volume) bool {
 	return v.GetState().GetOversizeMib() > v.GetSpec().GetSizeMib()
 }

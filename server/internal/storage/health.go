@@ -32,7 +32,20 @@ func (a *Service) health() feature.HealthSource {
 			addRestore(r, v)
 			a.addUnadopted(r, v)
 		}
+		addQuotas(r)
 	}}
+}
+
+// addQuotas reports the namespaces that are above their storage quota.
+func addQuotas(r *feature.Report) {
+	for ns := range r.View.Namespaces() {
+		if name := ns.GetName(); volumerules.AboveQuota(r.View, name) {
+			r.Add(feature.Problem{
+				Kind: "namespace", Namespace: name, Check: "storage", Summary: "is above its storage quota", NextStep: "berth volume list -n " + name,
+				Cause: fmt.Sprintf("%d of %d MiB are in use", volumerules.NamespaceMiB(r.View, name), ns.EffectiveQuota().GetStorageMib()),
+			})
+		}
+	}
 }
 
 func addPool(r *feature.Report, f volumes.Forecast) {
@@ -89,7 +102,9 @@ func addVolume(r *feature.Report, v *berthv1.Volume, usedMiB uint64) {
 	if x.GetSnapshotError() != "" {
 		add("snapshot", "has missed a scheduled snapshot", x.GetSnapshotError(), false)
 	}
-	if storagekind.Oversize(v) {
+	if storagekind.Oversize(v) && volumerules.IsDirectory(v) {
+		add("size", "is closed to writers, because it has grown past the storage quota", fmt.Sprintf("%d MiB are in use", x.GetOversizeMib()), true)
+	} else if storagekind.Oversize(v) {
 		summary, old := "is read-only, because it holds more than its size", volumerules.OldWriters(r.View, v)
 		if old != "" {
 			summary = "holds more than its size, and is read-only on upgraded nodes only"

@@ -30,11 +30,7 @@ func (m *Manager) WatchDisk(ctx context.Context, onPressure func(bool)) {
 	w := diskwatch.Watcher{
 		Enforce: m.cfg.Disk.Enforce, MinFreeBytes: m.cfg.Disk.MinFreeMiB << 20, Allocs: m.diskLimits, Log: m.log,
 		Space: func() (uint64, uint64, error) { return diskwatch.Space(m.cfg.Layout.Data) },
-		Evict: func(id, reason string) {
-			if a, err := m.find(id); err == nil {
-				a.fail(reason)
-			}
-		},
+		Evict: m.Fail,
 		Kill: func(id, reason string) {
 			if a, err := m.find(id); err == nil {
 				a.killForDisk(reason)
@@ -47,6 +43,13 @@ func (m *Manager) WatchDisk(ctx context.Context, onPressure func(bool)) {
 		},
 	}
 	w.Run(ctx)
+}
+
+// Fail stops and fails an allocation, if the node has it.
+func (m *Manager) Fail(id, reason string) {
+	if a, err := m.find(id); err == nil {
+		a.fail(reason)
+	}
 }
 
 // DiskUsage measures the directory and the writable layers of the alloc with the given id or id prefix.

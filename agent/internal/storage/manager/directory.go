@@ -56,6 +56,10 @@ func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.
 		err = m.do(ctx, v.key, func() error { return m.destroyShared(v.state.GetInstance().GetShared()) })
 	case berthv1.VolumeOrder_destroy:
 		err = m.do(ctx, v.key, func() error { return m.destroy(ctx, v) })
+	case berthv1.VolumeOrder_restrict:
+		m.stopWriters(v)
+	case berthv1.VolumeOrder_delete_files:
+		return m.deleteFiles(ctx, v, order.GetPaths())
 	case berthv1.VolumeOrder_backup:
 		return m.backUp(ctx, v, order)
 	case berthv1.VolumeOrder_adopt_directory:

@@ -53,6 +53,8 @@ type Config struct {
 	Egress       *egress.Policy
 	// VMs, unless nil, returns the started VMs of an allocation.
 	VMs func(alloc string) []VM
+	// Fail stops an allocation, if the node has it.
+	Fail func(alloc, reason string)
 	// Backends replaces the backends of pools in tests, by name.
 	Backends map[string]func(storage.Pool) storage.Backend
 	// OnChange is called when the result of Pools has changed.

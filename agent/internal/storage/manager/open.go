@@ -79,7 +79,7 @@ func (m *Manager) Open(ctx context.Context, c Claim) (Opened, error) {
 		v = a.volume
 	} else {
 		access, err := m.admit(ctx, c, nil)
-		if err = cmp.Or(err, checkWithinSize(c, storagekind.Oversize(access.GetVolume()))); err == nil {
+		if err = cmp.Or(err, checkWithinSize(c, access.GetVolume(), storagekind.Oversize(access.GetVolume()))); err == nil {
 			v, err = m.resolve(access)
 		}
 		if err != nil {
@@ -169,7 +169,7 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 		a = m.newAttachment(v, a.name(), v.key, a.Use)
 		a.Users = map[string]Claim{}
 	}
-	if err := cmp.Or(a.checkWriters(c), checkWithinSize(c, a.Restriction != nil)); err != nil {
+	if err := cmp.Or(a.checkWriters(c), checkWithinSize(c, v.access.GetVolume(), a.Restriction != nil)); err != nil {
 		return nil, err
 	}
 	_, known := a.Users[c.Alloc]

@@ -6,10 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/tree"
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -101,22 +103,51 @@ func (a *attachment) lift(ctx context.Context) error {
 	return a.save()
 }
 
+// stopWriters stops the allocations that write to a directory, if that has grown past its quota. No mount
+// could become read-only instead, because tasks use the directory itself.
+func (m *Manager) stopWriters(v *volume) {
+	record := v.access.GetVolume()
+	for _, w := range v.state.GetWriters() {
+		if storagekind.Oversize(record) && !w.GetReadOnly() {
+			m.cfg.Fail(w.GetAllocId(), "volume "+record.GetName()+" "+storagekind.OversizeReason(record))
+		}
+	}
+}
+
+// checkDeletable refuses to delete the disks of a VM, or any file while an allocation has the directory.
+func (m *Manager) checkDeletable(v *volume, paths []string) error {
+	for _, path := range paths {
+		top, _, _ := strings.Cut(path, "/")
+		if v.state.GetInstance() != nil && slices.ContainsFunc(vmDisksIn(m.directories().Path(v.image)), func(d *berthv1.InstanceDisk) bool {
+			return persist.DiskDir("", d.GetTask()) == top
+		}) {
+			return problem.New(problem.Invalid, "paths", "%.200q belongs to a VM", path).WithRemedy("remove the disk from the job")
+		}
+	}
+	return m.directories().CheckNotLent(v.image)
+}
+
 // checkWithinSize makes a claim that writes wait while its volume exceeds its size.
-func checkWithinSize(c Claim, oversize bool) error {
+func checkWithinSize(c Claim, v *berthv1.Volume, oversize bool) error {
 	if !oversize || c.Access == berthv1.AccessReadOnly {
 		return nil
 	}
-	return problem.New(problem.Unavailable, BusyField, "volume %s %s", c.Name, storagekind.OversizeReason)
+	return problem.New(problem.Unavailable, BusyField, "volume %s %s", c.Name, storagekind.OversizeReason(v))
 }
 
-// deleteFiles deletes paths in a shared volume through a mount of its own, and returns the remaining usage.
+// deleteFiles deletes paths in a shared volume or a directory through a mount of its own, and returns the remaining usage.
 func (m *Manager) deleteFiles(ctx context.Context, v *volume, paths []string) (*berthv1.VolumeResult, error) {
 	paths, err := storagekind.CleanVolumePaths(paths)
 	if err != nil {
 		return nil, err
 	}
-	if !v.isShared() {
-		return nil, problem.New(problem.Invalid, "name", "volume %s is not shared", v.image.Label)
+	if v.isDirectory() {
+		err = m.checkDeletable(v, paths)
+	} else if !v.isShared() {
+		err = problem.New(problem.Invalid, "name", "volume %s is not shared", v.image.Label)
+	}
+	if err != nil {
+		return nil, err
 	}
 	lock := v.key + ".delete"
 	return locked(ctx, m, lock, func() (result *berthv1.VolumeResult, _ error) {

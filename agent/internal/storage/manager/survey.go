@@ -66,9 +66,9 @@ func (v *volume) charge(used, imageBytes int64) uint64 {
 	return max(v.usedMiB(used, max(imageBytes-v.headerBytes(), 0)), 1)
 }
 
-// usedMiB rounds used space up. Only a shared volume can exceed its size.
+// usedMiB rounds used space up. Only a shared volume or a directory can exceed its size.
 func (v *volume) usedMiB(used, size int64) uint64 {
-	if used += 1<<20 - 1; !v.isShared() {
+	if used += 1<<20 - 1; !v.isTree() {
 		used = min(used, size)
 	}
 	return uint64(used >> 20)

@@ -25,7 +25,11 @@ func Snapshots(v *berthv1.Volume) (sum uint64) {
 // Of returns the most space that a volume can take in its own place: its size or a larger usage, its snapshots, and
 // the copies in progress.
 func Of(v *berthv1.Volume) uint64 {
-	return max(Size(v), v.GetState().GetOversizeMib()) + Snapshots(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
+	size := Size(v)
+	if !v.GetState().GetDirectory() { // which reserves no space
+		size = max(size, v.GetState().GetOversizeMib())
+	}
+	return size + Snapshots(v) + v.GetState().GetOperation().GetReservedMib() + v.GetState().GetCopyMib()
 }
 
 // ByPlace iterates over the places of a volume's data and of its copies, with the space that is promised in each.

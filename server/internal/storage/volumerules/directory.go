@@ -110,6 +110,7 @@ func AdoptDirectory(old *berthv1.Volume, id string, claims []*berthv1.VolumeClai
 	spec := &berthv1.VolumeSpec{Pool: LocalPool, Owner: old.GetOwner(), Mode: old.GetMode()}
 	v := New(old.GetNamespace(), old.GetName(), id, spec, &berthv1.Node{Id: old.GetNodeId(), Name: old.GetNodeName()})
 	v.Status, v.State.Directory = berthv1.Volume_ready, true
+	Exempt(v)
 	for _, c := range claims {
 		v.State.ClaimNodes = []string{old.GetNodeId()}
 		v.State.Writers = append(v.State.Writers, &berthv1.VolumeWriter{NodeId: old.GetNodeId(), AllocId: c.GetAllocId(), ReadOnly: c.GetAccess() == berthv1.AccessReadOnly})

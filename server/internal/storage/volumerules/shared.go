@@ -80,8 +80,10 @@ func checkShared(s State, stored, next *berthv1.Volume) error {
 // SizeWarning returns VolumeState.size_warning for a volume with this usage.
 func SizeWarning(s State, v *berthv1.Volume, usedMiB uint64) string {
 	switch {
+	case storagekind.Oversize(v) && IsDirectory(v):
+		return "the volume " + storagekind.OversizeReason(v)
 	case storagekind.Oversize(v):
-		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), Size(v), storagekind.OversizeReason) + OldWriters(s, v)
+		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), Size(v), storagekind.OversizeReason(v)) + OldWriters(s, v)
 	case v.GetSpec().GetShared() && usedMiB > Size(v):
 		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, Size(v))
 	}

@@ -105,6 +105,7 @@ func (m *Manager) tryOpen(ctx context.Context, q *berthv1.OpenVolumeRequest) (*b
 
 // addWriter records a claim as a writer, or returns why it cannot open the volume.
 func addWriter(view *state.View, v *berthv1.Volume, c volumerules.Claim, q *berthv1.OpenVolumeRequest) error {
+	volumerules.LiftRestriction(view, v)
 	x, w := v.GetState(), volumerules.WriterOf(v, q.GetAllocId())
 	switch {
 	case w.GetFenceTime() != nil:
@@ -155,7 +156,7 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 	case x.GetStandby():
 		return "is a standby copy until a switchover or a failover"
 	case storagekind.Oversize(v) && c.Access != berthv1.AccessReadOnly:
-		return storagekind.OversizeReason
+		return storagekind.OversizeReason(v)
 	case x.GetMove() != nil && !incoming:
 		return "is being moved"
 	case len(volumerules.Uncopied(v)) > 0:

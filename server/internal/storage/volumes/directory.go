@@ -15,9 +15,9 @@ func WantsDirectory(spec *berthv1.VolumeSpec) bool {
 }
 
 // recordUsage applies the result of a directory's survey to its record.
-func recordUsage(x *berthv1.VolumeState, result *berthv1.VolumeResult) {
-	if x.Handle = result.GetHandle(); result.GetUsedMib() > 0 { // otherwise the node is still measuring it
-		x.ChargedMib = volumerules.Charge(result.GetUsedMib())
+func recordUsage(view *state.View, v *berthv1.Volume, result *berthv1.VolumeResult) {
+	if volumerules.SetHandle(v.GetState(), result.GetHandle()); result.GetUsedMib() > 0 { // otherwise the node is still measuring it
+		volumerules.RecordUsage(view, v, result.GetUsedMib())
 	}
 }
 

@@ -146,6 +146,9 @@ func recordOfFound(view *state.View, node *berthv1.Node, found *berthv1.FoundIns
 		i.Released, i.Disk.Restoring = true, false
 	}
 	a := view.Alloc(i.GetAllocId())
+	if i.GetDisk() == nil && found.GetLocal() && !beganEphemeral(view, a) {
+		volumerules.Exempt(v)
+	}
 	current := i.GetCopiedTo() == "" || view.Alloc(i.GetCopiedTo()) != nil // the copy's own volume is then found first
 	if !i.GetReleased() && a.GetNodeId() == node.GetId() && current && lineage.OwnedBy(lineage.VolumesOfInstance(view, a), a.GetId()) == nil {
 		copiedTo := i.GetCopiedTo()
@@ -180,4 +183,14 @@ func recordOfFound(view *state.View, node *berthv1.Node, found *berthv1.FoundIns
 func leftBehind(view *state.View, a *berthv1.Alloc, found *berthv1.FoundInstanceVolume) bool {
 	disposable := found.GetExpireTime() != nil || found.GetProvisional() || found.GetInstance().GetCopiedTo() != "" || a.MovedTo() != ""
 	return !disposable && a.Terminal() && lineage.NewIndex(view).Claim(a).Head == nil
+}
+
+// beganEphemeral reports whether an in-place update has given persistent data to an allocation, which may be nil.
+func beganEphemeral(view *state.View, a *berthv1.Alloc) bool {
+	for _, version := range view.JobVersions(a.GetNamespace(), a.GetJob()) { // newest first
+		if !version.GetSubmitTime().AsTime().After(a.GetCreateTime().AsTime()) {
+			return !version.HasInstanceVolume(a.GetGroup())
+		}
+	}
+	return false
 }

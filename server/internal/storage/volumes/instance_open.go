@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/internal/storage/persist"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -221,11 +222,19 @@ func admitOwner(view *state.View, v *berthv1.Volume, a *berthv1.Alloc) error {
 	if err := bringTo(v, a.GetNodeId(), a.GetId()); err != nil {
 		return err
 	}
+	if volumerules.LiftRestriction(view, v); storagekind.Oversize(v) && volumerules.GroupOf(view, a).HasStickyFiles() {
+		return errRestricted(v)
+	}
+	x.OversizeMib = 0 // VMs write only to their disks
 	lineage.SetOwner(view, v, a)
 	if volumerules.Revive(view, v); volumerules.WriterOf(v, a.GetId()) == nil {
 		x.Writers = append(x.Writers, &berthv1.VolumeWriter{NodeId: a.GetNodeId(), AllocId: a.GetId()})
 	}
 	return nil
+}
+
+func errRestricted(v *berthv1.Volume) *problem.Error {
+	return problem.New(problem.Unavailable, "", "volume %s %s", volumerules.Name(v), storagekind.OversizeReason(v))
 }
 
 // bringTo returns nil if an unused volume is on a node. Otherwise it starts the move, for an allocation if that is set.

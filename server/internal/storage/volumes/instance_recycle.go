@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -180,6 +181,9 @@ func (m *Manager) StartEmpty(ctx context.Context, a *berthv1.Alloc) error {
 	source := lineage.Locate(view, a, time.Now())
 	if source.Volume == nil && source.Err == nil || volumerules.GroupOf(view, a).Leased() {
 		return nil
+	}
+	if v := source.Volume; source.Err == nil && storagekind.Oversize(v) && !v.GetState().GetMissing() { // a new volume would grow again
+		return problem.New(problem.Conflict, "alloc_id", "%s", errRestricted(v).Reason)
 	}
 	source.Abandoned, source.EmptyReason = source.Volume, "requested with berth alloc start-empty"
 	return m.createForInstance(ctx, view, a, source)

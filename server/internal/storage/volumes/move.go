@@ -34,7 +34,8 @@ func commitMove(view *state.View, v *berthv1.Volume, handle map[string]string) {
 		Method: move.GetMethod(), Pool: x.GetPool(), NodeId: v.GetNodeId(), Handle: x.GetHandle(), AllocId: move.GetAllocId(), Snapshots: switchSnapshots(x),
 	})
 	v.NodeId, v.NodeName, v.StatusReason = move.GetNodeId(), view.Node(move.GetNodeId()).GetName(), ""
-	x.Pool, x.Handle, x.Move = move.GetPool(), handle, nil
+	x.Pool, x.Move = move.GetPool(), nil
+	volumerules.SetHandle(x, handle)
 }
 
 // cancelMove abandons the copy of a move.

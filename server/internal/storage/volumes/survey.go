@@ -39,7 +39,7 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	m.usage.volumes.Store(v.GetState().GetId(), Usage{result.GetUsedMib(), result.GetSurvey().GetFilesystemMib()})
 	next, survey := proto.CloneOf(v), result.GetSurvey()
 	if next.State.Missing = false; volumerules.IsDirectory(v) {
-		recordUsage(next.GetState(), result)
+		recordUsage(m.cfg.Store.View(), next, result)
 	}
 	if v.GetState().GetOperation() == nil && v.GetState().GetMove() == nil {
 		recordSnapshots(next.GetState(), survey)
@@ -52,7 +52,7 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	if scanning := (needsSizeCheck(v) && survey.GetListed() || volumerules.IsDirectory(v)) && result.GetUsedMib() == 0; recorded && !scanning {
 		m.usage.surveyed.Store(v.GetState().GetId(), v.GetModifyRevision())
 	}
-	m.enforceSize(ctx, v, result.GetUsedMib())
+	m.enforceSize(ctx, next, result.GetUsedMib())
 	return survey, nil
 }
 

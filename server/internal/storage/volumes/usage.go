@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
@@ -124,8 +125,8 @@ func (m *Manager) probe(ctx context.Context, places []volumerules.Place) {
 	}
 }
 
-// pollUsage refreshes the usage of the pools that hold volumes, and of the volumes that are open or
-// have changed.
+// pollUsage refreshes the usage of the pools that hold volumes, and of the volumes that are open,
+// have changed or wait for quota.
 func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, error) {
 	view := m.cfg.Store.View()
 	places, ids := map[volumerules.Place]bool{}, map[any]bool{}
@@ -146,7 +147,7 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 	for v := range view.Volumes("") {
 		ids[v.GetState().GetId()] = true
 		revision, _ := m.usage.surveyed.Load(v.GetState().GetId())
-		if v.GetSpec() != nil && (len(v.GetState().GetWriters()) > 0 || revision != v.GetModifyRevision()) && ctx.Err() == nil {
+		if v.GetSpec() != nil && (len(v.GetState().GetWriters()) > 0 || volumerules.IsDirectory(v) && storagekind.Oversize(v) || revision != v.GetModifyRevision()) && ctx.Err() == nil {
 			group.Go(func() error { retry.CompareAndSwap(false, m.stat(ctx, v, probeTimeout)); return nil })
 		}
 	}

@@ -1,0 +1,92 @@
+package virtual
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// stickyLab is a cluster with the job "db", whose one instance has a sticky disk.
+type stickyLab struct{ *cluster }
+
+func stickyJob() *berthv1.Job {
+	j := service("db", 1)
+	j.Groups[0].Stateful = &berthv1.Stateful{StickyDisk: true}
+	return j
+}
+
+func (l stickyLab) must(_ any, err error) {
+	l.t.Helper()
+	if err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// head returns the instance's newest allocation.
+func (l stickyLab) head() (newest *berthv1.Alloc) {
+	for a := range l.leader().proc.Store().View().AllocsByJob("default", "db") {
+		if a.GetCreateRevision() > newest.GetCreateRevision() {
+			newest = a
+		}
+	}
+	return newest
+}
+
+// want lets time pass, and checks the status of the newest allocation.
+func (l stickyLab) want(after time.Duration, status berthv1.Alloc_Status) *berthv1.Alloc {
+	l.t.Helper()
+	time.Sleep(after)
+	if a := l.head(); a.GetStatus() != status {
+		l.t.Fatalf("the allocation is not %s: %v", status, a)
+	}
+	return l.head()
+}
+
+func (l stickyLab) data() string {
+	return filepath.Join(l.agents[0].dir, "data/allocs", l.head().GetId(), "shared/data")
+}
+
+func (l stickyLab) setQuota(mib uint64) {
+	ns := &berthv1.Namespace{Name: "default", Quota: &berthv1.Quota{StorageMib: mib}}
+	l.must(berthv1.NewNamespaceServiceClient(l.user["s1"]).SetNamespace(l.t.Context(), &berthv1.SetNamespaceRequest{Namespace: ns}))
+}
+
+// wantProblems checks which of the texts the problems of berth health contain.
+func (l stickyLab) wantProblems(present bool, texts ...string) {
+	l.t.Helper()
+	r, err := berthv1.NewHealthServiceClient(l.user[l.leader().name]).ListProblems(l.t.Context(), &berthv1.ListProblemsRequest{})
+	l.must(r, err)
+	for _, text := range texts {
+		if strings.Contains(r.String(), text) != present {
+			l.t.Errorf("want %q among the problems: %t; got %v", text, present, r)
+		}
+	}
+}
+
+func TestStickyDiskCannotGrowPastTheQuota(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := stickyLab{newCluster(t, 1, 1)}
+		defer l.close()
+		l.setQuota(4)
+		l.register(stickyJob())
+		first := l.want(3*time.Minute, berthv1.Alloc_running)
+		l.must(nil, os.WriteFile(filepath.Join(l.data(), "big"), make([]byte, 5<<20), 0o600))
+		waiting := l.want(5*time.Minute, berthv1.Alloc_pending)
+		l.wantProblems(true, "is above its storage quota", "is closed to writers")
+		if _, err := berthv1.NewRecycleServiceClient(l.user["s1"]).StartEmpty(t.Context(), &berthv1.StartEmptyRequest{AllocId: waiting.GetId()}); err == nil {
+			t.Error("the instance got another volume to fill")
+		}
+		l.setQuota(8)
+		if l.want(time.Minute, berthv1.Alloc_running).GetId() == first.GetId() {
+			t.Error("the writer was not stopped")
+		}
+		l.must(os.Stat(filepath.Join(l.data(), "big")))
+		l.want(3*time.Minute, berthv1.Alloc_running)
+		l.wantProblems(false, "storage quota")
+	})
+}
