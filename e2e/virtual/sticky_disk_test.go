@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -88,5 +89,18 @@ func TestStickyDiskCannotGrowPastTheQuota(t *testing.T) {
 		l.must(os.Stat(filepath.Join(l.data(), "big")))
 		l.want(3*time.Minute, berthv1.Alloc_running)
 		l.wantProblems(false, "storage quota")
+	})
+}
+
+func TestDroppingAStickyDiskNeedsAConfirmation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := stickyLab{newCluster(t, 1, 1)}
+		defer l.close()
+		l.register(stickyJob())
+		l.want(time.Minute, berthv1.Alloc_running)
+		if _, err := call(l.cluster, registerJob, &berthv1.RegisterJobRequest{Job: service("db", 1)}); err == nil || problem.From(err).Field != "replace_disks" {
+			t.Errorf("got %v, want a refusal to replace disks", err)
+		}
+		l.must(call(l.cluster, registerJob, &berthv1.RegisterJobRequest{Job: service("db", 1), ReplaceDisks: true}))
 	})
 }

@@ -47,6 +47,8 @@ func replacedIn(existing *berthv1.Group, stored, next *berthv1.Job) (all []strin
 			return []string{fmt.Sprintf("%s would be recycled, and group %q would start empty", DescribeDisks(existing), successor.GetName())}
 		}
 		return nil
+	case old.GetStateful().GetStickyDisk() && !next.KeepsDisks(g.GetName()):
+		return []string{fmt.Sprintf("without sticky_disk, %s would be recycled, and the instances would start empty", DescribeDisks(existing))}
 	}
 	for _, d := range existing.PersistentDisks() {
 		switch {
