@@ -31,6 +31,10 @@ type manifest struct {
 	Disks []berthv1.PersistentDisk `json:"disks"`
 	// Restore is the InstanceVolume.restore_id that has been applied.
 	Restore string `json:"restore,omitempty"`
+	// Origins has the disks that a restore has put in place, with the images that they were created from, if known.
+	Origins []berthv1.PersistentDisk `json:"origins,omitempty"`
+	// Earlier has the last disks that a new image has replaced.
+	Earlier []berthv1.PersistentDisk `json:"earlier,omitempty"`
 }
 
 // readManifest returns the manifest in the directory data. If there is no valid one, it returns an
@@ -86,7 +90,7 @@ func (m *Manager) prepareDisks(r *record, t *hook.Task, resp *berthv1.OpenInstan
 			if d := v.GetState().GetInstance().GetDisk(); d.GetRestoring() != restoring || !restoring && (!followSpec || d.GetSet() != contents.Set) {
 				continue
 			}
-			if taken, err := m.takeDisk(r, t, v); err != nil {
+			if taken, err := m.takeDisk(r, t, v, contents); err != nil {
 				return nil, err
 			} else if taken {
 				emptied = append(emptied, v.GetState().GetId())
@@ -104,11 +108,15 @@ func (m *Manager) applyImages(r *record, t *hook.Task, contents *manifest) error
 		if slices.ContainsFunc(r.Disks, d.Satisfies) {
 			continue
 		}
+		recycled := contents.retire(d, r.Disks)
+		if recycled == nil {
+			continue
+		}
 		reason := "removed from the job"
 		if slices.ContainsFunc(r.Disks, d.SameName) {
 			reason = "replaced by a new image"
 		}
-		if id, err := m.recycleDisk(r, asInstanceDisk(d, contents.Set), reason); err != nil {
+		if id, err := m.recycleDisk(r, recycled, reason); err != nil {
 			return err
 		} else if id != "" {
 			t.Event(eventKind, fmt.Sprintf("disk %q was %s; it is in the recycle bin as %s", d.Name, reason, id))
@@ -138,7 +146,7 @@ func (m *Manager) recycleDisk(r *record, d *berthv1.InstanceDisk, reason string)
 
 // takeDisk moves the disk of a volume in the bin into an allocation's volume, if it is being restored. It also does
 // that if the spec has its image again, so reverting a job reverts its disks. It reports whether v is empty.
-func (m *Manager) takeDisk(r *record, t *hook.Task, v *berthv1.Volume) (emptied bool, _ error) {
+func (m *Manager) takeDisk(r *record, t *hook.Task, v *berthv1.Volume, contents *manifest) (emptied bool, _ error) {
 	d, id := v.GetState().GetInstance().GetDisk(), v.GetState().GetId()
 	disk := berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetName(), Image: d.GetImage(), Checksum: d.GetChecksum()}
 	if invalidName(disk) || !berthv1.ValidVolumeName(id) {
@@ -158,6 +166,11 @@ func (m *Manager) takeDisk(r *record, t *hook.Task, v *berthv1.Volume) (emptied 
 			return false, err
 		}
 		if err := persist.LinkDisk(from, to, disk.Name); err != nil {
+			return false, err
+		}
+	}
+	if d.GetRestoring() {
+		if err := contents.noteOrigin(m.diskRoot(r.ID), disk); err != nil {
 			return false, err
 		}
 	}
@@ -186,6 +199,11 @@ func (m *Manager) collectReplaced(r *record) error {
 		for preserved, name := range persist.Preserved(dir) {
 			if invalidName(berthv1.PersistentDisk{Task: task, Name: name}) || !isDir(filepath.Dir(preserved)) {
 				continue
+			}
+			if contents := readManifest(m.diskRoot(r.ID), r.Volume); len(contents.Disks) > 0 {
+				if err := contents.noteOrigin(m.diskRoot(r.ID), berthv1.PersistentDisk{Task: task, Name: name}); err != nil {
+					return err
+				}
 			}
 			n := r.recycledNote(reasonRestored)
 			n.Instance.Disk = &berthv1.InstanceDisk{Task: task, Name: name}

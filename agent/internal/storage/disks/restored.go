@@ -22,6 +22,11 @@ func (r *record) acceptRestored(data string, contents *manifest, restoreID strin
 	if err := r.adoptRenamedTask(data); err != nil {
 		return err
 	}
+	for _, d := range contents.Disks {
+		if !slices.ContainsFunc(r.Disks, d.Satisfies) && !slices.ContainsFunc(contents.Origins, d.SameName) {
+			contents.Origins = append(contents.Origins, d)
+		}
+	}
 	contents.Disks, contents.Restore = r.withUnplugged(contents), restoreID
 	return writeJSON(data, manifestFile, contents)
 }
@@ -95,6 +100,11 @@ func (m *Manager) checkLost(r *record, t *hook.Task) error {
 		t.Event(eventKind, fmt.Sprintf("starting with empty disks: the file of disk %q was lost", d.Name))
 		if err := renewLineage(dir); err != nil {
 			return err
+		}
+		if contents := readManifest(m.diskRoot(r.ID), r.Volume); slices.ContainsFunc(contents.Origins, d.SameName) {
+			if err := contents.noteOrigin(m.diskRoot(r.ID), d); err != nil {
+				return err
+			}
 		}
 		if err := os.Remove(persist.CreatedMarker(dir, d.Name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
