@@ -51,20 +51,39 @@ func disksOf(d *berthv1.RetainedDisk) string {
 }
 
 // describeItem names the item with an ID or prefix for a question. It returns id if the namespace has none.
-func describeItem(ctx context.Context, c *client.Client, id string) string {
+func describeItem(ctx context.Context, c *client.Client, id string) (name, consequence string) {
 	bin, _ := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{}) // the deletion needs no permission to list
 	for _, d := range bin.GetDisks() {
 		switch {
 		case !strings.HasPrefix(d.GetId(), id):
 		case d.GetVm() != "":
-			return fmt.Sprintf("VM %s with its volumes (%s)", d.GetVm(), disksOf(d))
+			return fmt.Sprintf("VM %s with its volumes (%s)", d.GetVm(), disksOf(d)), ""
 		case d.GetVolume() != "":
-			return "volume " + d.GetVolume()
+			return "volume " + d.GetVolume(), ""
 		case d.GetJob() != "":
-			return fmt.Sprintf("the data of %s.%s[%d] (%s)", d.GetJob(), d.GetGroup(), d.GetIndex(), d.GetReason())
+			if isCurrent(ctx, c, d) {
+				consequence = "The next start of " + d.Instance() + " will have empty disks. "
+			}
+			return fmt.Sprintf("the data of %s (%s)", d.Instance(), d.GetReason()), consequence
 		}
 	}
-	return id
+	return id, ""
+}
+
+// isCurrent reports whether the instance of an item would start with that item's data.
+func isCurrent(ctx context.Context, c *client.Client, d *berthv1.RetainedDisk) bool {
+	if d.GetDisk() != "" || d.GetCopiedTo() != "" || d.GetOrphaned() {
+		return false
+	}
+	if d.GetExpireTime() == nil {
+		return true
+	}
+	a, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: d.GetAllocId()})
+	if err != nil || a.GetNextAlloc() != "" || a.GetCanary() {
+		return false
+	}
+	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: d.GetJob()})
+	return err == nil && !job.GetPurge() && job.KeepsDisks(d.GetGroup())
 }
 
 func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to string) error {
@@ -116,10 +135,12 @@ func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string)
 	if err != nil {
 		return err
 	}
+	var consequence string
 	if len(ids) == 0 {
-		ids, name = []string{name}, describeItem(ctx, c, name)
+		ids = []string{name}
+		name, consequence = describeItem(ctx, c, name)
 	}
-	if err := a.Confirm("Permanently delete %s from the recycle bin?", name); err != nil {
+	if err := a.Confirm("%sPermanently delete %s from the recycle bin?", consequence, name); err != nil {
 		return err
 	}
 	for _, id := range ids {
