@@ -104,3 +104,27 @@ func TestDroppingAStickyDiskNeedsAConfirmation(t *testing.T) {
 		l.must(call(l.cluster, registerJob, &berthv1.RegisterJobRequest{Job: service("db", 1), ReplaceDisks: true}))
 	})
 }
+
+func TestWaitForALostDiskIsExplained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := stickyLab{newCluster(t, 1, 1)}
+		defer l.close()
+		l.register(stickyJob())
+		l.want(time.Minute, berthv1.Alloc_running)
+		l.must(call(l.cluster, stopJob, &berthv1.StopJobRequest{Job: "db"}))
+		l.want(2*time.Minute, berthv1.Alloc_complete)
+		l.must(nil, os.RemoveAll(filepath.Join(l.agents[0].dir, "data/volumes/.data")))
+		l.register(stickyJob())
+		waiting := l.want(10*time.Second, berthv1.Alloc_pending)
+		l.wantProblems(true, "the node does not have the data of volume db.g.0")
+		time.Sleep(2 * time.Minute)
+		l.wantProblems(true, "has lost its data")
+		v, err := berthv1.NewVolumeServiceClient(l.user["s1"]).GetVolume(t.Context(), &berthv1.GetVolumeRequest{Name: "db.g.0"})
+		if l.must(v, err); !strings.Contains(v.GetStatusReason(), "start-empty") {
+			t.Errorf("the volume's reason is %q", v.GetStatusReason())
+		}
+		l.must(berthv1.NewRecycleServiceClient(l.user["s1"]).StartEmpty(t.Context(), &berthv1.StartEmptyRequest{AllocId: waiting.GetId()}))
+		l.want(2*time.Minute, berthv1.Alloc_running)
+		l.wantProblems(false, "has lost its data", "does not have the data")
+	})
+}

@@ -32,6 +32,10 @@ func sharesSoundBlocks(s State, clone *berthv1.Volume) bool {
 
 // Fault returns why a volume's data is unusable, according to its pool or a node that has it open, or "".
 func Fault(v *berthv1.Volume) string {
+	if v.GetState().GetMissing() && InstanceOf(v) != nil {
+		return "its data is missing from pool " + v.GetState().GetPool() + "; put the directory back at its path, restore the instance from " +
+			"berth recycle list or from a backup, or give up the data with berth alloc start-empty ALLOC"
+	}
 	if v.GetState().GetMissing() {
 		return "its data is missing from pool " + v.GetState().GetPool() + "; if berth volume pools lists its ID, an operator can adopt the data " +
 			"under the same name; otherwise delete the record with berth volume delete -purge, or the VM that owns it, and restore a backup"

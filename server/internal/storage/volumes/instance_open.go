@@ -146,6 +146,7 @@ func (m *Manager) createForInstance(ctx context.Context, view *state.View, a *be
 	abandon := &berthv1.PoolVolumeChanged{Volume: proto.CloneOf(old), CheckRevision: old.GetModifyRevision()}
 	if volumerules.Owner(view, old).GetId() == a.GetId() {
 		abandon = release(old, "its allocation started with empty disks")
+		removeWriter(abandon.GetVolume(), a.GetId()) // it never got the data
 	}
 	if old.GetState().GetMove().GetAllocId() == a.GetId() {
 		cancelMove(abandon.GetVolume(), "")

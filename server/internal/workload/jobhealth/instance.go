@@ -185,7 +185,7 @@ func (t *tally) examineTask(f *finding, task *berthv1.TaskState, group *berthv1.
 		f.report(looping, name, fmt.Sprintf("task %s crashed %d times: %s", name, crashes.GetCount(), last.GetMessage()))
 	case !started && crashedLast(task):
 		f.report(faulty, name, fmt.Sprintf("task %s crashed and is restarting: %s", name, last.GetMessage()))
-	case !started && event.GetType() == "setup failed":
+	case !started && (event.GetType() == "setup failed" || event.GetType() == "waiting for its disk"):
 		f.report(faulty, name, "task "+name+": "+event.GetMessage())
 	case !started && event.GetType() == "preparing", task.WaitReason() != "":
 		f.report(starting, name, "task "+name+": "+event.GetMessage())
