@@ -11,13 +11,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+// volumesOn returns the volumes that are stored on a node, except those of instances, which the recycle service lists.
+func volumesOn(ctx context.Context, c *client.Client, n *berthv1.Node) []*berthv1.Volume {
+	list, _ := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: "*", Filter: fmt.Sprintf("node_id == %q", n.GetId())}) // the caller may lack access
+	return slices.DeleteFunc(list.GetVolumes(), func(v *berthv1.Volume) bool {
+		return v.GetNodeId() != n.GetId() || v.GetType() == berthv1.VolumeHost || v.GetState().GetInstance() != nil
+	})
+}
+
 // warnNodeVolumes names the volumes that removing a node abandons.
 func (a *app) warnNodeVolumes(ctx context.Context, c *client.Client, n *berthv1.Node) {
-	list, _ := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: "*", Filter: fmt.Sprintf("node_id == %q", n.GetId())}) // the caller may lack access
-	for _, v := range list.GetVolumes() {
-		if v.GetNodeId() == n.GetId() && v.GetType() != berthv1.VolumeHost && v.GetState().GetInstance() == nil { // see warnNodeDisks
-			a.Warn([]string{fmt.Sprintf("volume %s/%s is on the node; its jobs wait until the node returns or the volume is replaced", v.GetNamespace(), v.GetName())})
-		}
+	for _, v := range volumesOn(ctx, c, n) {
+		a.Warn([]string{fmt.Sprintf("volume %s/%s is on the node; its jobs wait until the node returns or the volume is replaced", v.GetNamespace(), v.GetName())})
 	}
 }
 

@@ -54,12 +54,16 @@ func (w *drainWatch) isStranded(allocs []*berthv1.Alloc) bool {
 	return w.tally.unplaced > 0 && len(w.remaining) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.isCopying)
 }
 
-// noteRemainingDisks warns about the data of instances that are not running, which a drain does not move.
-func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
+// noteRemainingData names the data that a drain does not move, because no allocation uses it.
+func (w *drainWatch) noteRemainingData(ctx context.Context, n *berthv1.Node) {
 	for _, d := range w.disks.GetDisks() {
-		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetAllocId() && a.GetNextAlloc() != "" })
-		if d.GetCopiedTo() == "" && (!moved || d.GetDisk() != "") {
+		if d.GetCopiedTo() == "" {
 			w.progressf("Unused disks of %s remain on the node (%s). List them with: %s\n", d.Instance(), ui.ShortID(d.GetId()), w.Qualify(d.GetNamespace(), "berth recycle list"))
+		}
+	}
+	for _, v := range volumesOn(ctx, w.client, n) {
+		if v.GetState().GetMove() == nil {
+			w.progressf("Volume %s remains on the node. Move it with: %s -node NODE %s\n", v.GetName(), w.Qualify(v.GetNamespace(), "berth volume move"), v.GetName())
 		}
 	}
 }

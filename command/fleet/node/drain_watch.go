@@ -383,7 +383,7 @@ func (w *drainWatch) finish(ctx context.Context, n *berthv1.Node) error {
 		parts = append(parts, fmt.Sprintf("%d remaining", n))
 	}
 	w.progressf("Drained %s in %s: %s.\n", cli.NodeLabel(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "no allocations"))
-	w.noteRemainingDisks(allocs)
+	w.noteRemainingData(ctx, n)
 	if w.tally.unplaced > 0 {
 		return &cli.ExitStatus{Code: cli.ExitNotPlaced}
 	}
