@@ -60,7 +60,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
 		Discovery: a.catalog, Resources: a.resources, Streams: streams, Usage: a.telemetry,
-		Contact: a.noteContact, Clock: a.checkClock, Routed: m.SetRouted, NamespaceOf: m.NamespaceOf,
+		Contact: a.noteContact, Removed: m.NodeRemoved, Clock: a.checkClock, Routed: m.SetRouted, NamespaceOf: m.NamespaceOf,
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()

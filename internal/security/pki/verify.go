@@ -74,6 +74,9 @@ func checkValidity(cert *x509.Certificate) error {
 	return nil
 }
 
+// RemovedField is the field of the error that refuses a node because it is no longer part of the cluster.
+const RemovedField = "removed"
+
 // RejoinRemedy describes how a node without a valid certificate gets a new one.
 func RejoinRemedy(node string) string {
 	return "run `berth cluster token create -node " + node + "`, then `berth cluster join` with that token on the node"

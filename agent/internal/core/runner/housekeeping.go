@@ -85,6 +85,18 @@ func (m *Manager) Disconnected(since time.Time) {
 	m.wakeHousekeeping()
 }
 
+// NodeRemoved stops all allocations, which the servers have replaced. It deletes nothing.
+func (m *Manager) NodeRemoved() {
+	m.mu.Lock()
+	all := slices.Collect(maps.Values(m.allocs))
+	m.mu.Unlock()
+	for _, a := range all {
+		if !a.terminal() {
+			a.interrupt("the node was removed from the cluster")
+		}
+	}
+}
+
 // stopDisconnected stops the allocations whose on_disconnect.stop_after has passed, and returns
 // the delay until the next one.
 func (m *Manager) stopDisconnected() time.Duration {

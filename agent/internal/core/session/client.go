@@ -33,6 +33,7 @@ import (
 	"github.com/berthd/berth/internal/lib/flowcontrol"
 	"github.com/berthd/berth/internal/lib/startup"
 	"github.com/berthd/berth/internal/lib/wake"
+	"github.com/berthd/berth/internal/security/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -113,6 +114,8 @@ type Config struct {
 	// Contact is called with the time of the last server contact, or the zero time while
 	// connected.
 	Contact func(lost time.Time)
+	// Removed is called whenever a server refuses the node because it has been removed.
+	Removed func()
 	// Clock is called at every heartbeat with how far the servers' clock is ahead.
 	Clock func(ahead time.Duration)
 	Log   *slog.Logger
@@ -234,6 +237,9 @@ func (c *Client) handleSessionEnd(ctx context.Context, addr string, err error) {
 	switch {
 	case ctx.Err() != nil:
 		c.log.Info("closed the session because the agent is stopping; workloads keep running", "server", addr)
+	case problem.Is(err, problem.Unauthenticated) && problem.From(err).Field == pki.RemovedField:
+		c.log.Log(ctx, c.logLevel(err.Error()), "the node was removed from the cluster; stopping its workloads, and keeping their data", "server", addr, "why", err)
+		c.cfg.Removed()
 	case connected != "":
 		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "why", err)
 	default:

@@ -98,7 +98,12 @@ func (t *Transport) VerifyPeer(p identity.Principal) error {
 	if isUnrecorded(t.Store, p, record) {
 		return errUnconfirmed(p)
 	}
-	return checkRevocation(p, record)
+	err := checkRevocation(p, record)
+	if err != nil && record.GetRevoked() && !record.GetUnconfirmed() && t.Store.View().Node(p.ID) == nil {
+		return problem.New(problem.Unauthenticated, pki.RemovedField, "the certificate of node %q was revoked, and the node is not in the cluster", p.Name).
+			WithRemedy("%s", pki.RejoinRemedy(p.ID))
+	}
+	return err
 }
 
 // checkRevocation returns an error if a node's certificate was revoked or replaced. It accepts a

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/security/identity"
+	"github.com/berthd/berth/internal/security/pki"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 )
@@ -40,6 +42,22 @@ func TestNodeThatJoinedAfterTheSnapshotNeedsConfirmation(t *testing.T) {
 		}}})
 		if err := transport.VerifyPeer(node); err != nil {
 			t.Errorf("%s is refused after its confirmation: %v", name, err)
+		}
+	}
+}
+
+func TestOnlyARemovedNodeIsToldSo(t *testing.T) {
+	store := newLocalLog(t).service.Store
+	node := identity.Principal{Kind: identity.Node, ID: "n1", Name: "n1", Certificate: &x509.Certificate{Subject: pkix.Name{SerialNumber: "2"}}}
+	for i, c := range []struct{ revoked, registered bool }{{true, true}, {false, false}, {true, false}} {
+		store.Update(uint64(i+1), time.Now(), func(tx *state.Tx) {
+			tx.PutNodeCertificate(&berthv1.NodeCertificate{NodeId: "n1", JoinTime: timestamppb.Now(), Revoked: c.revoked})
+			if tx.PutNode(&berthv1.Node{Id: "n1"}); !c.registered {
+				tx.DeleteNode("n1")
+			}
+		})
+		if err := (&Transport{Store: store}).VerifyPeer(node); err == nil || (problem.From(err).Field == pki.RemovedField) != (c.revoked && !c.registered) {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }
