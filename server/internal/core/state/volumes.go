@@ -17,6 +17,9 @@ var (
 	volumesByNode = newIndex(func(a, b *berthv1.Volume) int {
 		return cmp.Or(cmp.Compare(a.GetNodeId(), b.GetNodeId()), compareVolumes(a, b))
 	})
+	volumesByID = newIndex(func(a, b *berthv1.Volume) int {
+		return cmp.Or(cmp.Compare(a.GetState().GetId(), b.GetState().GetId()), compareVolumes(a, b))
+	})
 	creatingVolumes = newIndex(compareVolumes)
 	provisions      = newIndex(func(a, b provision) int { return cmp.Or(cmp.Compare(a.Pool, b.Pool), cmp.Compare(a.NodeID, b.NodeID)) })
 
@@ -65,6 +68,11 @@ func (t *tables) VolumesWithPrefix(namespace, prefix string) iter.Seq[*berthv1.V
 	})
 }
 
+// VolumesWithID iterates over the volumes that have a VolumeState.id.
+func (t *tables) VolumesWithID(id string) iter.Seq[*berthv1.Volume] {
+	return from(volumesByID.in(t), &berthv1.Volume{State: &berthv1.VolumeState{Id: id}}, func(v *berthv1.Volume) bool { return v.GetState().GetId() == id })
+}
+
 // VolumesOn iterates over the named volumes of a node.
 func (t *tables) VolumesOn(nodeID string) iter.Seq[*berthv1.Volume] {
 	return from(volumesByNode.in(t), &berthv1.Volume{NodeId: nodeID}, func(v *berthv1.Volume) bool { return v.GetNodeId() == nodeID })
@@ -94,8 +102,14 @@ func (t *tables) ProvisionedMiB(pool, nodeID string) uint64 {
 	return provisions.in(t).Get(provision{Place: footprint.Place{Pool: pool, NodeID: nodeID}}).mib
 }
 
-// indexVolume replaces a volume in creatingVolumes and provisions. Either volume may be nil.
+// indexVolume replaces a volume in volumesByID, creatingVolumes and provisions. Either volume may be nil.
 func (tx *Tx) indexVolume(before, after *berthv1.Volume) {
+	if before != nil {
+		volumesByID.in(tx.tables).Delete(before)
+	}
+	if after != nil {
+		volumesByID.put(tx, after)
+	}
 	if after != nil && after.GetStatus() == berthv1.Volume_creating {
 		creatingVolumes.put(tx, after)
 	} else if before != nil {

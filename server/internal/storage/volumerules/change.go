@@ -214,10 +214,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 
 // CheckUnknown returns an error if a volume's record has this ID.
 func CheckUnknown(s State, id string) error {
-	for v := range s.Volumes("") {
-		if v.GetState().GetId() != id {
-			continue
-		}
+	for v := range s.VolumesWithID(id) {
 		remedy := "if that record names the wrong place, adopt the data under that name and in that namespace"
 		if Deleted(v) {
 			remedy = "take it out of the recycle bin with berth volume restore"

@@ -1,6 +1,7 @@
 package volumerules
 
 import (
+	"iter"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -80,5 +81,32 @@ func TestChangesOfAnInstanceVolume(t *testing.T) {
 		"old servers":          {items: []any{level(4)}, next: instanceVolume("a", owner, 0), want: "feature level 5"},
 	} {
 		wantError(t, name, CheckChange(world(c.items...), c.stored, c.next), c.want)
+	}
+}
+
+// withoutScans fails a test that reads all volumes.
+type withoutScans struct {
+	State
+	t *testing.T
+}
+
+func (s withoutScans) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
+	s.t.Error("all volumes are read")
+	return s.State.Volumes(namespace)
+}
+
+// A node can report thousands of volumes after an upgrade.
+func TestAdoptionReadsNoOtherVolume(t *testing.T) {
+	adopted := func(name, id string) *berthv1.Volume {
+		v := New("small", name, id, &berthv1.VolumeSpec{Pool: LocalPool}, nil)
+		v.Status, v.State.Directory, v.State.Instance = berthv1.Volume_ready, true, &berthv1.InstanceVolume{}
+		return v
+	}
+	s := withoutScans{world(adopted("a", "1")), t}
+	if err := CheckChange(s, nil, adopted("b", "2")); err != nil || Stored(s, adopted("b", "2")) != nil {
+		t.Errorf("a new ID: %v", err)
+	}
+	if CheckChange(s, nil, adopted("b", "1")) == nil || Stored(s, adopted("b", "1")).GetName() != "a" {
+		t.Error("the known ID was not found")
 	}
 }

@@ -40,6 +40,7 @@ type State interface {
 	Resources(kind, namespace string) iter.Seq[*berthv1.Resource]
 	Volumes(namespace string) iter.Seq[*berthv1.Volume]
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
+	VolumesWithID(id string) iter.Seq[*berthv1.Volume]
 	ProvisionedMiB(pool, nodeID string) uint64
 	ImageBytes(namespace string) uint64
 	ImagesIn(namespace string) iter.Seq[*berthv1.Image]
@@ -81,8 +82,8 @@ func Stored(s State, v *berthv1.Volume) *berthv1.Volume {
 	if deleted := Find(s, v.GetNamespace(), BinName(v)); deleted != nil || v.GetState().GetId() == "" || s.FeatureLevel() < RenameLevel {
 		return deleted
 	}
-	for renamed := range s.Volumes(v.GetNamespace()) {
-		if renamed.GetState().GetId() == v.GetState().GetId() {
+	for renamed := range s.VolumesWithID(v.GetState().GetId()) {
+		if renamed.GetNamespace() == v.GetNamespace() {
 			return renamed
 		}
 	}

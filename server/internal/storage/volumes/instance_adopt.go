@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -33,10 +34,8 @@ const (
 // AdoptInstanceVolumes records the volumes in a node's report that the state lacks. It runs on the leader.
 func (m *Manager) AdoptInstanceVolumes(ctx context.Context, q *berthv1.ReportInstanceVolumesRequest) (*berthv1.ReportInstanceVolumesResponse, error) {
 	view, resp := m.cfg.Store.View(), &berthv1.ReportInstanceVolumesResponse{}
-	node, known := view.Node(q.GetNodeId()), map[string]bool{}
-	for v := range view.VolumesOn(q.GetNodeId()) {
-		known[v.GetState().GetId()] = true
-	}
+	node := view.Node(q.GetNodeId())
+	existing := sync.OnceValue(func() int { return len(slices.Collect(view.VolumesOn(node.GetId()))) })
 	switch {
 	case view.FeatureLevel() < volumerules.DirectoryLevel || node == nil:
 		return nil, problem.New(problem.Unavailable, "", "the disks of jobs become volumes at feature level %d, on a registered node", volumerules.DirectoryLevel)
@@ -44,12 +43,13 @@ func (m *Manager) AdoptInstanceVolumes(ctx context.Context, q *berthv1.ReportIns
 		return nil, problem.New(problem.Invalid, "volumes", "a report has at most %d volumes", maxReported)
 	}
 	for _, found := range q.GetVolumes() {
-		if known[found.GetId()] {
+		stored := recordWithID(m.cfg.Store.View(), found.GetId())
+		if found.GetId() != "" && stored.GetNodeId() == node.GetId() {
 			continue
 		}
-		duplicate, err := false, checkFound(found, len(known))
+		duplicate, err := false, checkFound(found, existing())
 		if err == nil {
-			duplicate, err = m.adoptFound(ctx, node, found)
+			duplicate, err = m.adoptFound(ctx, node, found, stored)
 		}
 		if err != nil {
 			m.cfg.Log.Info("cannot record the disks of an instance yet", slog.String("node", node.GetName()), slog.String("id", fmt.Sprintf("%.80s", found.GetId())), slog.Any("error", err))
@@ -74,10 +74,11 @@ func checkFound(found *berthv1.FoundInstanceVolume, existing int) error {
 	return nil
 }
 
-// adoptFound records a volume that has no record on its node. duplicate is set if the volume exists elsewhere.
-func (m *Manager) adoptFound(ctx context.Context, node *berthv1.Node, found *berthv1.FoundInstanceVolume) (duplicate bool, _ error) {
+// adoptFound records a volume that has no record on its node. stored is the record with its ID, or nil. duplicate is
+// set if the volume exists elsewhere.
+func (m *Manager) adoptFound(ctx context.Context, node *berthv1.Node, found *berthv1.FoundInstanceVolume, stored *berthv1.Volume) (duplicate bool, _ error) {
 	view := m.cfg.Store.View()
-	stored, v := recordWithID(view, found), recordOfFound(view, node, found, time.Now())
+	v := recordOfFound(view, node, found, time.Now())
 	here := volumerules.Place{Pool: volumerules.LocalPool, NodeID: node.GetId()}
 	if stored != nil && (!found.GetLocal() || slices.Contains(slices.Collect(volumerules.Places(stored)), here)) {
 		return false, nil
@@ -105,17 +106,9 @@ func (m *Manager) adoptFound(ctx context.Context, node *berthv1.Node, found *ber
 }
 
 // recordWithID returns the record that has the ID of reported data, or nil.
-func recordWithID(view *state.View, found *berthv1.FoundInstanceVolume) *berthv1.Volume {
-	i := found.GetInstance()
-	for v := range view.VolumesWithPrefix(found.GetNamespace(), volumerules.InstanceName(i.GetJob(), i.GetGroup(), i.GetIndex())) {
-		if v.GetState().GetId() == found.GetId() {
-			return v
-		}
-	}
-	for v := range view.Volumes("") {
-		if v.GetState().GetId() == found.GetId() {
-			return v
-		}
+func recordWithID(view *state.View, id string) *berthv1.Volume {
+	for v := range view.VolumesWithID(id) {
+		return v
 	}
 	return nil
 }
