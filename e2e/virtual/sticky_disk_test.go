@@ -147,3 +147,26 @@ func TestDiskOfAStoppedJobIsBilled(t *testing.T) {
 		}
 	})
 }
+
+func TestFollowerForwardsTheCallsForInstanceVolumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := stickyLab{newCluster(t, 3, 1)}
+		defer l.close()
+		leader, host := l.leader(), l.agents[0]
+		host.crash()
+		l.fabric.setPartitioned(host.name, leader.name, true)
+		unknown := filepath.Join(host.dir, "data/volumes/.data/unknown")
+		l.must(nil, os.MkdirAll(filepath.Join(unknown, "files"), 0o700))
+		l.must(nil, os.WriteFile(filepath.Join(unknown, "instance.json"), []byte(`{"namespace": "default", "instance": {"job": "old", "group": "g"}}`), 0o600))
+		host.start()
+		l.register(stickyJob())
+		l.want(2*time.Minute, berthv1.Alloc_running)
+		var jobs []string
+		for v := range leader.proc.Store().View().Volumes("") {
+			jobs = append(jobs, v.GetState().GetInstance().GetJob())
+		}
+		if got := strings.Join(jobs, " "); got != "db old" || l.leader() != leader {
+			t.Errorf("the volumes belong to the jobs %q, and %s leads after %s", got, l.leader().name, leader.name)
+		}
+	})
+}
