@@ -2,6 +2,7 @@ package volumerules
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"iter"
 	"slices"
@@ -32,24 +33,29 @@ func Doomed(v *berthv1.Volume) bool {
 	return v.GetStatus() == berthv1.Volume_deleting || InstanceOf(v).GetDiscarded()
 }
 
-// namePart converts text to a part of a volume's name. Different texts can have the same result.
-func namePart(text string, limit int) string {
+// namePart converts text to a part of a volume's name, which may have the characters in punctuation. A text that must be
+// changed gets a hash, because backups go by the volume's name.
+func namePart(text, punctuation string, limit int) string {
 	valid := strings.Map(func(r rune) rune {
-		if r < utf8.RuneSelf && (unicode.IsLetter(r) || unicode.IsDigit(r) || r == '.' || r == '_') {
+		if r < utf8.RuneSelf && (unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune(punctuation, r)) {
 			return r
 		}
 		return '-'
 	}, text)
-	valid = strings.TrimLeft(valid, "._-")
-	return cmp.Or(valid[:min(len(valid), limit)], "unknown")
+	if valid = strings.TrimLeft(valid, "._-"); valid == text && len(text) <= limit {
+		return cmp.Or(text, "unknown")
+	}
+	sum := sha256.Sum256([]byte(text))
+	hash := fmt.Sprintf("-%x", sum[:3])
+	return strings.TrimPrefix(valid[:min(len(valid), limit-len(hash))]+hash, "-")
 }
 
 // JobPrefix returns the start of the names of a job's instance volumes. Other volumes can have it too.
-func JobPrefix(job string) string { return namePart(job, 28) + "." }
+func JobPrefix(job string) string { return namePart(job, "._", 28) + "." }
 
 // InstanceName returns the preferred name of an instance's volume, which is also the start of its other names.
 func InstanceName(job, group string, index uint32) string {
-	return fmt.Sprintf("%s%s.%d", JobPrefix(job), namePart(group, 14), index)
+	return fmt.Sprintf("%s%s.%d", JobPrefix(job), namePart(group, "_", 14), index)
 }
 
 // NameInstanceVolume gives v a name for its instance. An instance has several volumes while a canary runs, for example.

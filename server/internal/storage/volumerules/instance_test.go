@@ -110,3 +110,18 @@ func TestAdoptionReadsNoOtherVolume(t *testing.T) {
 		t.Error("the known ID was not found")
 	}
 }
+
+// Backups go by the name of a volume.
+func TestInstancesHaveDistinctNames(t *testing.T) {
+	seen := map[string]bool{}
+	for _, c := range [][2]string{
+		{"customer-billing-service-prod-eu", "g"}, {"customer-billing-service-prod-us", "g"}, {"db", "replicas-of-zone-a"}, {"db", "replicas-of-zone-b"},
+		{"a.b", "c"}, {"a", "b.c"}, {"a", "b-c"}, {"a/b", "g"}, {"a-b", "g"}, {"_", "g"}, {"", "g"},
+	} {
+		name := InstanceName(c[0], c[1], 0)
+		if seen[name] || !berthv1.ValidVolumeName(name) {
+			t.Errorf("%q has the name %q", c, name)
+		}
+		seen[name] = true
+	}
+}
