@@ -200,13 +200,18 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 	if target := ref.GetTarget(); target != "" {
 		q.Spec.Backup = &berthv1.BackupPolicy{Target: target}
 	}
-	if i := original.GetState().GetInstance(); i != nil && q.GetName() == ref.GetName() {
+	i := original.GetState().GetInstance()
+	inPlace := i != nil && q.GetName() == ref.GetName()
+	if inPlace {
 		if err := a.Confirm("Restart instance %d of %s.%s with the backup, and move its current disks to the recycle bin?", i.GetIndex(), i.GetJob(), i.GetGroup()); err != nil {
 			return err
 		}
 	}
 	v, err := c.Volumes.CreateVolume(ctx, q)
 	if err != nil {
+		if inPlace && (ctx.Err() != nil || problem.Is(err, problem.Timeout) || problem.Is(err, problem.Unavailable)) {
+			a.Warn([]string{"the instance is unchanged; if berth recycle list shows the unpacked backup, finish with berth recycle restore ID"})
+		}
 		return err
 	}
 	_, id, _ := strings.Cut(v.GetSpec().GetRestore(), "@")

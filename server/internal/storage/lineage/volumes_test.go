@@ -51,6 +51,10 @@ func TestSettle(t *testing.T) {
 		v.State.Instance.Disk = &berthv1.InstanceDisk{Name: "root", Restoring: true}
 	}
 	leftBehind := func(v *berthv1.Volume) { v.State.Instance.Reason = ReasonLeftBehind }
+	unpacking := func(v *berthv1.Volume) {
+		v.Status, v.Spec, v.State.Instance.Released = berthv1.Volume_creating, &berthv1.VolumeSpec{Restore: "db@1"}, true
+	}
+	cancelled := func(v *berthv1.Volume) { v.State.Instance.Discarded = true }
 	keptOld := func(a *berthv1.Alloc) { ran(a); a.DesiredReason = ReasonKeptOld }
 	a, old := volume("a", 1, "n1"), alloc(1, "n1", ran)
 	// The first item is the volume.
@@ -61,6 +65,9 @@ func TestSettle(t *testing.T) {
 		"running":                     {[]any{volume("a", 1, "n1", open), alloc(1, "n1", running)}, "1 on n1, writer 1"},
 		"running on a silent node":    {[]any{volume("a", 1, "n1", open), down, alloc(1, "n1", lost), alloc(2, "n2", running)}, "1 on n1, writer 1"},
 		"ended":                       {[]any{volume("a", 1, "n1", open), old}, "1 on n1"},
+		"unpacking":                   {[]any{volume("a", 1, "n1", unpacking)}, "1 on n1"},
+		"unpacking is cancelled":      {[]any{volume("a", 1, "n1", unpacking, cancelled)}, "destroyed"},
+		"unpacking on a removed node": {[]any{volume("a", 1, "gone", unpacking)}, "no record"},
 		"successor has not run":       {[]any{a, old, alloc(2, "n2", ended), alloc(3, "n2")}, "1 on n1"},
 		"successor runs without it":   {[]any{a, old, alloc(2, "n2", running)}, week + "the allocation ended"},
 		"canary runs":                 {[]any{a, old, alloc(2, "n2", canary, running)}, "1 on n1"},

@@ -26,9 +26,9 @@ func targetOf(view *state.View, namespace string, spec *berthv1.VolumeSpec) stri
 	return backuprules.In(view).Target(namespace, spec.GetBackup())
 }
 
-// nextTarget is like targetOf for an existing volume, whose schedule may be that of its job's group.
+// nextTarget is like targetOf for an existing volume, whose policy may be that of its job's group.
 func nextTarget(view *state.View, v *berthv1.Volume) string {
-	if policy := backuprules.In(view).Volume(v); policy.Scheduled() {
+	if policy := backuprules.In(view).Volume(v); policy.Scheduled() || volumerules.InstanceOf(v) != nil && policy.Policy != nil {
 		return cmp.Or(policy.Policy.GetTarget(), defaultTarget)
 	}
 	return targetOf(view, v.GetNamespace(), v.GetSpec())
@@ -193,7 +193,10 @@ func selectToVerify(all []*berthv1.VolumeBackup, name, id string, current *berth
 func (m *Manager) TargetFor(namespace, name, target string) string {
 	view := m.cfg.Store.View()
 	v := lastNamed(view, namespace, name)
-	return cmp.Or(target, lastTarget(view, v), targetOf(view, namespace, v.GetSpec()))
+	if v == nil {
+		return cmp.Or(target, targetOf(view, namespace, nil))
+	}
+	return cmp.Or(target, lastTarget(view, v), nextTarget(view, v))
 }
 
 // lastNamed returns the volume that has a name, or else the last one in the recycle bin that had it, or nil.

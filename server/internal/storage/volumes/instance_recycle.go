@@ -154,7 +154,7 @@ func (m *Manager) UnpackForInstance(ctx context.Context, current *berthv1.Volume
 	if !WantsDirectory(spec) {
 		return nil, volumerules.ErrInstanceVolume(current).WithRemedy("restore the backup of a directory without a size, or restore it under another name")
 	}
-	if err := volumerules.CheckDirectorySpec(spec); err != nil {
+	if err := cmp.Or(checkUnpackable(view, current), volumerules.CheckDirectorySpec(spec)); err != nil {
 		return nil, err
 	}
 	if home := view.Node(current.GetNodeId()); node == nil && home.GetStatus() == berthv1.Node_ready {

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -193,6 +194,16 @@ func (m *Manager) errNoBackup(ctx context.Context, namespace, target, name, id s
 		return err.WithRemedy("choose one of the owners %s with berth backup list -A, and run %s -target %s OWNER", strings.Join(owners, ", "), problem.Command("berth backup adopt"), target)
 	}
 	return err.WithRemedy("run `%s -target %s %s` to give this namespace all backups of that owner", problem.Command("berth backup adopt"), target, owners[0])
+}
+
+// checkUnpackable refuses an instance whose VMs have no disks of their own. Their identity and firmware state are in
+// its volume, and checkUnpacked could not tell whether a backup has them.
+func checkUnpackable(view *state.View, current *berthv1.Volume) error {
+	i := volumerules.InstanceOf(current)
+	if g := view.Job(current.GetNamespace(), i.GetJob()).GroupNamed(i.GetGroup()); persist.HasVM(g) && !g.HasPersistentDisks() {
+		return volumerules.ErrInstanceVolume(current).WithRemedy("restore a backup of the VM, or restore this one under another name")
+	}
+	return nil
 }
 
 // checkUnpacked discards an unpacked backup that would leave the VMs of its instance without their disks.
