@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"strconv"
 	"time"
 
 	"google.golang.org/grpc"
@@ -346,5 +345,3 @@ func receiveOutput(stream grpc.BidiStreamingClient[berthv1.ExecTaskFrame, berthv
 		}
 	}
 }
-
-func itoa(n int) string { return strconv.Itoa(n) }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -132,10 +134,7 @@ func (p *Plugin) markDown(err error) {
 // recoverTasks passes the known tasks to a newly connected process.
 func (p *Plugin) recoverTasks(ctx context.Context, l *link) error {
 	p.mu.Lock()
-	tasks := make([]trackedTask, 0, len(p.tasks))
-	for _, tracked := range p.tasks {
-		tasks = append(tasks, tracked)
-	}
+	tasks := slices.Collect(maps.Values(p.tasks))
 	p.mu.Unlock()
 	var causes []*problem.Error
 	for _, tracked := range tasks {

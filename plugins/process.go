@@ -17,6 +17,8 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/hostproc"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -201,12 +203,8 @@ func (p *Plugin) clearRecord() {
 }
 
 func (p *Plugin) writeRecord(c *goplugin.ReattachConfig, protocol int) error {
-	r := processRecord{PID: c.Pid, Start: processStartTime(c.Pid), Boot: bootID(), Network: c.Addr.Network(), Address: c.Addr.String(), Protocol: protocol}
-	b, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(p.file(), b, 0o600, atomicfile.NoSync)
+	r := processRecord{PID: c.Pid, Start: hostproc.StartTime(c.Pid), Boot: hostproc.BootID(), Network: c.Addr.Network(), Address: c.Addr.String(), Protocol: protocol}
+	return jsonfile.Write(p.file(), r, 0o600, atomicfile.NoSync)
 }
 
 // readRecord returns the recorded process if it is alive.
@@ -224,28 +222,7 @@ func (p *Plugin) readRecord() (*processRecord, bool) {
 }
 
 func (r *processRecord) alive() bool {
-	return r.Boot == bootID() && r.Start != "" && r.Start == processStartTime(r.PID)
-}
-
-// processStartTime returns a process's start time in clock ticks, or "" if the process does not exist or is
-// a zombie.
-func processStartTime(pid int) string {
-	b, err := os.ReadFile(filepath.Join("/proc", itoa(pid), "stat"))
-	if err != nil {
-		return ""
-	}
-	// The second field is the command name in parentheses, which may contain any character.
-	text := string(b)
-	f := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
-	if len(f) < 20 || f[0] == "Z" || f[0] == "X" {
-		return ""
-	}
-	return f[19]
-}
-
-func bootID() string {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b))
+	return r.Boot == hostproc.BootID() && r.Start != "" && r.Start == hostproc.StartTime(r.PID)
 }
 
 // lineLog turns each line of a plugin's output into a log record.

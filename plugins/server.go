@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -165,12 +166,12 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 	exit, err := p.Exec(stream.Context(), start.GetId(), &drivers.ExecRequest{
 		Command: start.GetCommand(), Env: start.GetEnv(), TTY: start.GetTty(), Size: sizeFromWire(start.GetSize()),
 		User: start.GetUser(), Check: start.GetCheck(), Resize: resize, Stdin: stdin,
-		Stdout: frameWriter(func(b []byte) error {
+		Stdout: streamio.Sender(maxFrame, func(b []byte) error {
 			mu.Lock()
 			defer mu.Unlock()
 			return stream.Send(&berthv1.ExecTaskFrame{Frame: &berthv1.ExecTaskFrame_Stdout{Stdout: b}})
 		}),
-		Stderr: frameWriter(func(b []byte) error {
+		Stderr: streamio.Sender(maxFrame, func(b []byte) error {
 			mu.Lock()
 			defer mu.Unlock()
 			return stream.Send(&berthv1.ExecTaskFrame{Frame: &berthv1.ExecTaskFrame_Stderr{Stderr: b}})
@@ -213,19 +214,6 @@ func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1
 	}
 }
 
-// frameWriter splits writes into frames that fit in a message.
-type frameWriter func([]byte) error
-
-func (w frameWriter) Write(p []byte) (int, error) {
-	const maxFrame = 64 << 10
-	for sent := 0; sent < len(p); sent += min(maxFrame, len(p)-sent) {
-		if err := w(p[sent:min(sent+maxFrame, len(p))]); err != nil {
-			return sent, err
-		}
-	}
-	return len(p), nil
-}
-
 // recoverPanic converts a driver panic to an error, because a crash would affect the plugin's
 // other tasks.
 func recoverPanic(err *error) {
@@ -243,3 +231,6 @@ func recoverStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, 
 	defer recoverPanic(&err)
 	return next(srv, stream)
 }
+
+// maxFrame is the most output that one message carries.
+const maxFrame = 64 << 10

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -27,32 +28,21 @@ func (s *server) AttachTask(stream grpc.BidiStreamingServer[berthv1.AttachTaskFr
 	if start == nil {
 		return problem.Wire(problem.New(problem.Invalid, "start", "the first frame must specify the task and channel"))
 	}
-	return problem.Wire(p.Attach(stream.Context(), start.GetId(), drivers.Capability(start.GetChannel()), &attachment{stream: stream}))
-}
-
-// attachment adapts a stream of frames to an io.ReadWriter.
-type attachment struct {
-	stream grpc.BidiStreamingServer[berthv1.AttachTaskFrame, berthv1.AttachTaskFrame]
-	rest   []byte // unread part of the last frame
-}
-
-func (a *attachment) Read(p []byte) (int, error) {
-	for len(a.rest) == 0 {
-		f, err := a.stream.Recv()
-		if err != nil {
-			return 0, io.EOF // treat any disconnect as EOF
-		}
-		a.rest = f.GetData()
+	var channel struct {
+		io.Reader
+		io.Writer
 	}
-	n := copy(p, a.rest)
-	a.rest = a.rest[n:]
-	return n, nil
-}
-
-func (a *attachment) Write(p []byte) (int, error) {
-	return frameWriter(func(b []byte) error {
-		return a.stream.Send(&berthv1.AttachTaskFrame{Frame: &berthv1.AttachTaskFrame_Data{Data: b}})
-	}).Write(p)
+	channel.Reader = streamio.Receiver(func() ([]byte, error) {
+		f, err := stream.Recv()
+		if err != nil {
+			return nil, io.EOF // treat any disconnect as EOF
+		}
+		return f.GetData(), nil
+	})
+	channel.Writer = streamio.Sender(maxFrame, func(b []byte) error {
+		return stream.Send(&berthv1.AttachTaskFrame{Frame: &berthv1.AttachTaskFrame_Data{Data: b}})
+	})
+	return problem.Wire(p.Attach(stream.Context(), start.GetId(), drivers.Capability(start.GetChannel()), channel))
 }
 
 // ControlTask serves Controller.Control.

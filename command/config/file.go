@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -101,7 +102,7 @@ func (p *parser) err() error {
 // body decodes a block into its struct.
 func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 	fields := fieldsOf(block, path)
-	blockName := orDefault(path, "the configuration")
+	blockName := cmp.Or(path, "the configuration")
 	find := func(name string) *field {
 		for i := range fields {
 			if fields[i].name == name {
@@ -181,11 +182,4 @@ func lowerFirst(text string) string {
 		return text
 	}
 	return strings.ToLower(text[:1]) + text[1:]
-}
-
-func orDefault(text, fallback string) string {
-	if text == "" {
-		return fallback
-	}
-	return text
 }

@@ -3,21 +3,18 @@ package image
 import (
 	"bufio"
 	"cmp"
-	"compress/bzip2"
-	"compress/gzip"
 	"context"
 	"io"
 	"os"
 	"strings"
 
-	"github.com/klauspost/compress/zstd"
 	"github.com/spf13/cobra"
-	"github.com/ulikunitz/xz"
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/image/ocirepo"
+	"github.com/berthd/berth/internal/lib/compression"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -123,18 +120,13 @@ func decompressArchive(r *bufio.Reader) (io.ReadCloser, error) {
 	head, _ := r.Peek(10) // the next read reports any error
 	switch magic := string(head); {
 	case strings.HasPrefix(magic, "\x1f\x8b"):
-		return gzip.NewReader(r)
+		return compression.NewReader(r, "gz")
 	case strings.HasPrefix(magic, "BZh") && strings.HasSuffix(magic, "1AY&SY"):
-		return io.NopCloser(bzip2.NewReader(r)), nil
+		return compression.NewReader(r, "bz2")
 	case strings.HasPrefix(magic, "\xfd7zXZ\x00"):
-		z, err := xz.NewReader(r)
-		return io.NopCloser(z), err
+		return compression.NewReader(r, "xz")
 	case strings.HasPrefix(magic, "\x28\xb5\x2f\xfd"):
-		z, err := zstd.NewReader(r)
-		if err != nil {
-			return nil, err
-		}
-		return z.IOReadCloser(), nil
+		return compression.NewReader(r, "zst")
 	}
 	return nil, nil
 }

@@ -169,8 +169,7 @@ func (r *enableRun) awaitNodes(ctx context.Context, c *client.Client) error {
 // starting reports whether a node may become ready without help.
 func starting(n *berthv1.Node) bool {
 	attributes := n.GetAttributes()
-	return attributes[tenantnet.AttrDatapath] == "" && n.GetFeatureLevel() >= networkkind.OVN.Since &&
-		(attributes[tenantnet.AttrProblem] == "" || attributes[tenantnet.AttrAddress]+attributes[tenantnet.AttrChassis] != "")
+	return attributes[tenantnet.AttrDatapath] == "" && (attributes[tenantnet.AttrProblem] == "" || attributes[tenantnet.AttrAddress]+attributes[tenantnet.AttrChassis] != "")
 }
 
 func (r *enableRun) report(nodes []*berthv1.Node) error {

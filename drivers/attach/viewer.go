@@ -6,6 +6,8 @@ import (
 	"context"
 	"io"
 	"sync"
+
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // maxPending limits a viewer's buffer, in bytes. Older output is dropped.
@@ -29,10 +31,7 @@ func (v *Viewer) Add(b []byte) {
 		v.pending = append(v.pending[:0], v.pending[n:]...)
 	}
 	v.mu.Unlock()
-	select {
-	case v.notify <- struct{}{}:
-	default:
-	}
+	wake.Signal(v.notify)
 }
 
 func (v *Viewer) take() []byte {

@@ -5,8 +5,9 @@ package config
 
 import (
 	"fmt"
+	"maps"
 	"math"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -37,11 +38,7 @@ func decodeMessage(path string, values map[string]*structpb.Value, m protoreflec
 			byName[name] = f
 		}
 	}
-	keys := make([]string, 0, len(values))
-	for k := range values {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
+	keys := slices.Sorted(maps.Keys(values))
 	seen := make(map[protoreflect.FieldDescriptor]string, len(keys))
 	for _, k := range keys {
 		f := byName[k]
@@ -272,8 +269,8 @@ func unknownKey(path, key string, fields map[string]protoreflect.FieldDescriptor
 	for _, f := range fields {
 		names = append(names, specName(f))
 	}
-	sort.Strings(names)
-	names = uniq(names)
+	slices.Sort(names)
+	names = slices.Compact(names)
 	p := problem.New(problem.Invalid, path+"."+key, "unknown key")
 	if best := nearest(key, names); best != "" {
 		return p.WithRemedy("did you mean %q?", best)
@@ -291,16 +288,6 @@ func specName(f protoreflect.FieldDescriptor) string {
 		return n
 	}
 	return string(f.Name())
-}
-
-func uniq(sorted []string) []string {
-	out := sorted[:0]
-	for i, s := range sorted {
-		if i == 0 || s != sorted[i-1] {
-			out = append(out, s)
-		}
-	}
-	return out
 }
 
 // nearest returns the name within an edit distance of 2 from key, or "".

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/drivers/exec/shim"
 	"github.com/berthd/berth/drivers/internal/grant"
 	"github.com/berthd/berth/drivers/internal/rootfs"
+	"github.com/berthd/berth/internal/lib/hostproc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -48,7 +49,7 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 	}
 	s := &shim.Spec{}
 	s.Supervisor = shim.Supervisor{
-		BootID: bootID(), Task: t.Name, LogsDir: t.Dirs.Logs,
+		BootID: hostproc.BootID(), Task: t.Name, LogsDir: t.Dirs.Logs,
 		MaxFiles: t.Logs.MaxFiles, MaxFileBytes: t.Logs.MaxFileBytes,
 		PIDPrivate: c.GetPidMode() == "private", IPCPrivate: c.GetIpcMode() == "private", UTSPrivate: c.GetUtsMode() == "private",
 	}

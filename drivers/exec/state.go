@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/exec/shim"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/hostproc"
 	"github.com/berthd/berth/problem"
 )
 
@@ -26,11 +27,10 @@ type stateDir string
 
 // record describes a started task.
 type record struct {
-	bootID   string
-	shim     int
-	pid      int
-	started  time.Time
-	exitText string // contents of the exit file; empty while the task runs
+	bootID  string
+	shim    int
+	pid     int
+	started time.Time
 }
 
 func (s stateDir) path(file string) string { return filepath.Join(string(s), file) }
@@ -48,11 +48,10 @@ func (s stateDir) find() (*record, bool) {
 	}
 	if text, err := os.ReadFile(s.path(shim.ExitFile)); err == nil {
 		if _, ok := parseExit(string(text)); ok {
-			r.exitText = string(text)
 			return r, true
 		}
 	}
-	return r, r.bootID == bootID()
+	return r, r.bootID == hostproc.BootID()
 }
 
 func (r *record) handle() *drivers.Handle {
@@ -115,14 +114,7 @@ func (s stateDir) exit() (*drivers.Exit, bool) {
 }
 
 // alive reports whether a shim holds the lock. Unlike a pid check, this is safe against pid reuse.
-func (s stateDir) alive() bool {
-	f, err := os.Open(s.path(shim.LockFile))
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
-}
+func (s stateDir) alive() bool { return hostproc.Locked(s.path(shim.LockFile)) }
 
 // lock takes the lock for a new shim. It returns false if a shim already holds it.
 func (s stateDir) lock() (*os.File, bool, error) {
@@ -297,10 +289,4 @@ func (t *task) signal(ctx context.Context, sig syscall.Signal) error {
 		return ctx.Err()
 	}
 	return unavailable("connecting to the task's shim", err)
-}
-
-// bootID returns the host's boot ID.
-func bootID() string {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b))
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/sock"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // console copies a VM's output to the task's logs and shares its serial console.
@@ -96,10 +97,7 @@ func (c *console) run(ctx context.Context) {
 			c.mu.Lock()
 			c.viewers[v] = true
 			c.mu.Unlock()
-			select {
-			case c.viewerJoined <- struct{}{}:
-			default:
-			}
+			wake.Signal(c.viewerJoined)
 		case <-ctx.Done():
 			flush()
 			return
@@ -136,10 +134,7 @@ func (c *console) drain(conn net.Conn) {
 		err := conn.SetReadDeadline(time.Now().Add(linger))
 		for err == nil {
 			_, err = conn.Read(buf)
-			select {
-			case c.wake <- struct{}{}:
-			default:
-			}
+			wake.Signal(c.wake)
 		}
 		if !os.IsTimeout(err) {
 			return

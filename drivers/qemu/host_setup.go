@@ -57,41 +57,24 @@ func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, gr
 // limits returns the VM's cgroup limits. There is no pids limit, because guest processes are not
 // host processes. The guest's memory comes from the grant.
 func (d *Driver) limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
-	r := t.Resources
-	l := cgroup.Limits{
-		CPUMilli: uint64(r.GetCpuMilli()), CPUs: t.SharedCPUs, IOWeight: uint64(r.GetIoWeight()), Hugepages: map[uint64]uint64{},
-	}
-	var exclusive, mems []string
+	r, l := t.Resources, grant.Base(t, false)
+	l.PIDs = 0
 	var granted, milli uint64
+	exclusive := false
 	for _, cell := range t.Grant.GetCells() {
 		granted, milli = granted+cell.GetMemoryMib(), milli+uint64(cell.GetCpuMilli())
-		if cell.GetCpus() != "" {
-			exclusive = append(exclusive, cell.GetCpus())
-		}
-		if cell.GetMemoryMib() > 0 || len(cell.GetHugepages()) > 0 {
-			mems = append(mems, strconv.Itoa(int(cell.GetCell())))
-		}
-		for _, h := range cell.GetHugepages() {
-			l.Hugepages[h.GetSizeKib()] += h.GetCount() * h.GetSizeKib() << 10
-		}
+		exclusive = exclusive || cell.GetCpus() != ""
 	}
-	if milli > 0 {
+	if milli > 0 && r.GetCpuMilli() > 0 {
 		l.CPUMilli = min(l.CPUMilli, milli) // an overcommitted VM weighs only what it has reserved
 	}
 	if t.BestEffort != nil {
 		granted = (&berthv1.Task{Driver: name, Config: t.Config, Resources: r}).ReservedMemoryMiB()
 	}
 	l.MemoryBytes = max(granted+d.headroomMiB(t, m), r.GetMemoryMaxMib()) << 20
-	if len(exclusive) > 0 {
-		if m.Emulator != "" {
-			exclusive = append(exclusive, m.Emulator)
-		}
-		l.CPUs = strings.Join(exclusive, ",")
-		if l.CPUMilli == 0 {
-			l.CPUMilli = 1000 * uint64(max(r.GetCores(), 1))
-		}
+	if exclusive && m.Emulator != "" {
+		l.CPUs += "," + m.Emulator
 	}
-	l.Mems = strings.Join(mems, ",")
 	return grant.AsBestEffort(grant.OnStandby(l, t.Standby), t.BestEffort)
 }
 

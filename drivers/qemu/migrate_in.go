@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/internal/migration"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/lib/hostproc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -126,7 +127,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 		return nil, err
 	}
 	r := &record{
-		Version: handleVersion, Phase: phaseReceiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c, Hardware: desc.Hardware,
+		Version: handleVersion, Phase: phaseReceiving, Boot: hostproc.BootID(), Started: time.Now(), Machine: m, Config: c, Hardware: desc.Hardware,
 		Ready: desc.Ready, From: desc.Task, Paused: desc.Paused, Why: desc.Why,
 	}
 	process, err := d.launch(ctx, t, c, r, &incoming{})

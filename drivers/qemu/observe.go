@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qga"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -70,10 +71,7 @@ func (w *watchers) change(event string, change func(*drivers.Condition)) {
 	for observer := range w.observers {
 		observer.queue = append(observer.queue, n)
 		observer.queue = observer.queue[max(0, len(observer.queue)-maxQueued):]
-		select {
-		case observer.notify <- struct{}{}:
-		default:
-		}
+		wake.Signal(observer.notify)
 	}
 }
 

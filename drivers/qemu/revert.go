@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/internal/snapshot"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/lib/hostproc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -248,7 +249,7 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 
 // resetForLaunch clears what a record holds about a QEMU that has exited.
 func (r *record) resetForLaunch(paused bool) {
-	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, paused, ""
+	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, hostproc.BootID(), nil, nil, paused, ""
 }
 
 // replaceDisks applies the pending restore to a VM whose QEMU has exited, and updates r for the

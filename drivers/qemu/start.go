@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/lib/hostproc"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -58,7 +59,7 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err := d.applyPendingRestore(ctx, t); err != nil {
 		return nil, err
 	}
-	r := &record{Version: handleVersion, Phase: phaseStarting, Boot: bootID(), Started: time.Now(), Config: c}
+	r := &record{Version: handleVersion, Phase: phaseStarting, Boot: hostproc.BootID(), Started: time.Now(), Config: c}
 	if err := d.define(ctx, t, p, r); err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package qemu
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +16,8 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/hostproc"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -96,11 +97,7 @@ func (s stateDir) path(file string) string { return filepath.Join(string(s), fil
 
 // write replaces a file atomically and durably.
 func (s stateDir) write(file string, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
-	if err := atomicfile.Write(s.path(file), b, 0o600, atomicfile.SyncDir); err != nil {
+	if err := jsonfile.Write(s.path(file), v, 0o600, atomicfile.SyncDir); err != nil {
 		return unavailable("saving the VM's state", err)
 	}
 	return nil
@@ -108,11 +105,9 @@ func (s stateDir) write(file string, v any) error {
 
 // read decodes a file into v and reports whether the file exists.
 func (s stateDir) read(file string, v any) (bool, error) {
-	b, err := os.ReadFile(s.path(file))
+	err := jsonfile.Read(s.path(file), v)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
-	} else if err == nil {
-		err = json.Unmarshal(b, v)
 	}
 	if err != nil {
 		return false, problem.New(problem.Internal, "", "reading the VM's state: %w", err)
@@ -144,7 +139,7 @@ func (s stateDir) find() (*record, error) {
 	if s.exit() != nil {
 		return r, nil
 	}
-	rebooted := r.Boot != bootID() // the host has rebooted
+	rebooted := r.Boot != hostproc.BootID() // the host has rebooted
 	switch r.Phase {
 	case phaseStarting:
 		return nil, nil
@@ -176,14 +171,7 @@ func (s stateDir) exit() *drivers.Exit {
 }
 
 // alive reports whether QEMU holds its lock. Unlike a pid check, this is safe against pid reuse.
-func (s stateDir) alive() bool {
-	f, err := os.Open(s.path(lockFile))
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
-}
+func (s stateDir) alive() bool { return hostproc.Locked(s.path(lockFile)) }
 
 // lock takes the lock for a new QEMU.
 func (s stateDir) lock() (*os.File, error) {
@@ -260,14 +248,6 @@ func (s stateDir) logTail() string {
 		}
 	}
 	return text
-}
-
-func bootID() string {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return "unknown"
-	}
-	return strings.TrimSpace(string(b))
 }
 
 func unavailable(operation string, err error) error {

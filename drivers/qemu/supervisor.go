@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // supervisor owns the connections to one QEMU. It runs until QEMU exits or the driver detaches.
@@ -72,10 +73,7 @@ func (t *task) recheck() {
 	if s == nil {
 		return
 	}
-	select {
-	case s.checkCh <- struct{}{}:
-	default:
-	}
+	wake.Signal(s.checkCh)
 }
 
 func (s *supervisor) run(ctx context.Context) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/drivers/qemu/internal/migration"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/lib/hostproc"
 	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/problem"
 )
@@ -136,7 +137,7 @@ func (t *task) resumeSuspended(ctx context.Context, r *record) error {
 		return unavailable("opening the suspend file", err)
 	}
 	defer memory.Close()
-	r.Phase, r.Boot, r.Taps, r.Bound = phaseResuming, bootID(), nil, nil
+	r.Phase, r.Boot, r.Taps, r.Bound = phaseResuming, hostproc.BootID(), nil, nil
 	p, err := t.d.launch(ctx, t.latest, r.Config, r, &incoming{memory: memory})
 	if err != nil {
 		return t.abortResume(err)

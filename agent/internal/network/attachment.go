@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/workload/userns"
 )
 
@@ -65,12 +66,9 @@ func (h *Hook) newAttachment(a *hook.Alloc) *attachment {
 // load returns the allocation's stored attachment, or nil if there is none.
 func (h *Hook) load(alloc *hook.Alloc) (*attachment, error) {
 	a := h.newAttachment(alloc)
-	b, err := os.ReadFile(a.path(recordFile))
+	err := jsonfile.Read(a.path(recordFile), a)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
 		return nil, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(b, a)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("reading %s: %w", a.path(recordFile), err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/internal/lib/distro"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -48,12 +48,8 @@ func loadNetworks(dir string) (map[string]*libcni.NetworkConfigList, error) {
 }
 
 func loadNetwork(file string) (*libcni.NetworkConfigList, error) {
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
 	var conf object
-	if err := json.Unmarshal(b, &conf); err != nil {
+	if err := jsonfile.Read(file, &conf); err != nil {
 		return nil, err
 	}
 	if conf["plugins"] == nil { // the older format, with a single plugin

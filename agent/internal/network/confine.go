@@ -22,6 +22,8 @@ import (
 	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/lib/jsonfile"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/security/tenancy"
@@ -82,11 +84,7 @@ func (b *bridge) isolate(users []bridgeUser) (int, error) {
 		}
 	}
 	if slices.ContainsFunc(users, func(u bridgeUser) bool { return u.Confined }) {
-		data, err := os.ReadFile(b.policyFile())
-		if err == nil {
-			err = json.Unmarshal(data, &spec.Policy)
-		}
-		if err != nil {
+		if err := jsonfile.Read(b.policyFile(), &spec.Policy); err != nil {
 			return 0, fmt.Errorf("reading the egress policy of bridge %s: %w", b.Name, err)
 		}
 	} else if err := os.RemoveAll(b.policyFile()); err != nil {
@@ -113,10 +111,7 @@ type confinement struct {
 func (h *Hook) UseEgressPolicy(cache *resources.Cache) { h.confinement.cache = cache }
 
 func (c *confinement) notify() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	wake.Signal(c.wake)
 }
 
 func (c *confinement) rules() egress.Rules {

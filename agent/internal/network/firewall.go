@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -26,11 +27,7 @@ type bridgeUser struct {
 }
 
 func (b *bridge) saveUser(id string, u bridgeUser) error {
-	data, err := json.Marshal(u)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(filepath.Join(b.usersDir(), id), data, 0o600, atomicfile.NoSync)
+	return jsonfile.Write(filepath.Join(b.usersDir(), id), u, 0o600, atomicfile.NoSync)
 }
 
 func (b *bridge) users() (users []bridgeUser, err error) {

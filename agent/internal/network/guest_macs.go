@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/network/nodenet"
 )
 
@@ -57,10 +58,7 @@ func (b *bridge) reserveGuestMACs(users []bridgeUser) error {
 	if reflect.DeepEqual(before, after) {
 		return nil
 	}
-	data, err := json.Marshal(after)
-	if err == nil {
-		err = atomicfile.Write(b.guestMACsFile(), data, 0o600, atomicfile.NoSync)
-	}
+	err = jsonfile.Write(b.guestMACsFile(), after, 0o600, atomicfile.NoSync)
 	if err == nil {
 		_, err = b.isolate(users)
 	}

@@ -1,7 +1,6 @@
 package interactive
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"io"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/internal/workload/tasktool"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -27,18 +27,9 @@ type Task struct {
 // maxMessageBytes bounds the warnings and errors that are kept from the tool.
 const maxMessageBytes = 64 << 10
 
-// messages keeps the end of the tool's standard error.
-type messages struct{ data []byte }
-
-func (m *messages) Write(b []byte) (int, error) {
-	m.data = append(m.data, b...)
-	m.data = m.data[max(0, len(m.data)-maxMessageBytes):]
-	return len(b), nil
-}
-
 // tool runs a command of package tasktool. Its standard error has warnings, and after a failure the cause.
 func (t Task) tool(ctx context.Context, in io.Reader, out io.Writer, warn func(string), args ...string) error {
-	var stderr messages
+	stderr := streamio.Tail{Max: maxMessageBytes}
 	exit, err := t.Client.Exec(ctx, client.Exec{
 		Start: &berthv1.ExecStart{AllocId: t.AllocID, Task: t.Name, Tool: true, Command: append([]string{tasktool.Name}, args...)},
 		Stdin: in, Stdout: out, Stderr: &stderr,
@@ -46,7 +37,7 @@ func (t Task) tool(ctx context.Context, in io.Reader, out io.Writer, warn func(s
 	if err != nil {
 		return err
 	}
-	lines := strings.Split(string(bytes.TrimSpace(stderr.data)), "\n")
+	lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
 	if exit.GetCode() != 0 || exit.GetSignal() != 0 {
 		return problem.New(problem.Conflict, "", "in the task: %s", cmp.Or(ui.OneLine(lines[len(lines)-1]), "the program was killed"))
 	}

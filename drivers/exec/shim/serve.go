@@ -1,6 +1,7 @@
 package shim
 
 import (
+	"io"
 	"os"
 	"syscall"
 	"time"
@@ -120,7 +121,7 @@ func receive(conn *os.File) (op byte, content []byte, fds []int, ok bool) {
 			}
 		}
 	}
-	if !readFull(conn, header[n:]) {
+	if _, err := io.ReadFull(conn, header[n:]); err != nil {
 		return 0, nil, fds, false
 	}
 	length := int(header[1]) | int(header[2])<<8 | int(header[3])<<16 | int(header[4])<<24
@@ -128,7 +129,8 @@ func receive(conn *os.File) (op byte, content []byte, fds []int, ok bool) {
 		return 0, nil, fds, false
 	}
 	content = make([]byte, length)
-	return header[0], content, fds, readFull(conn, content)
+	_, err = io.ReadFull(conn, content)
+	return header[0], content, fds, err == nil
 }
 
 // Frame encodes a request or response.
@@ -273,15 +275,4 @@ func waitForClose(conn *os.File) {
 			return
 		}
 	}
-}
-
-func readFull(r *os.File, b []byte) bool {
-	for len(b) > 0 {
-		n, err := r.Read(b)
-		if n <= 0 || err != nil {
-			return false
-		}
-		b = b[n:]
-	}
-	return true
 }

@@ -12,6 +12,11 @@ import (
 // Limits returns the limits of the task's cgroup. If cpuHard is set, a shared CPU request is also
 // enforced as a quota.
 func Limits(t *drivers.Task, cpuHard bool) cgroup.Limits {
+	return AsBestEffort(OnStandby(Base(t, cpuHard), t.Standby), t.BestEffort)
+}
+
+// Base is like Limits, but ignores whether the task is on standby or best-effort.
+func Base(t *drivers.Task, cpuHard bool) cgroup.Limits {
 	r := t.Resources
 	l := cgroup.Limits{
 		CPUMilli: uint64(r.GetCpuMilli()), CPUHard: cpuHard, CPUs: t.SharedCPUs,
@@ -38,7 +43,7 @@ func Limits(t *drivers.Task, cpuHard bool) cgroup.Limits {
 		}
 	}
 	l.Mems = strings.Join(mems, ",")
-	return AsBestEffort(OnStandby(l, t.Standby), t.BestEffort)
+	return l
 }
 
 // AsBestEffort returns the limits of a best-effort task, or l if b is nil.

@@ -21,6 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/hostproc"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/lib/reexec"
 )
 
@@ -77,7 +79,7 @@ func Probe(ctx context.Context, cache string) Result {
 		return openFailure(err, os.DirFS("/"))
 	}
 	f.Close()
-	boot := bootID()
+	boot := hostproc.BootID()
 	if s, ok := load(cache, boot); ok {
 		return evaluate(s, nil)
 	}
@@ -147,15 +149,9 @@ type cacheEntry struct {
 	Sample *sample `json:"sample"`
 }
 
-func bootID() string {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b))
-}
-
 func load(cache, boot string) (sample, bool) {
 	var entry cacheEntry
-	b, err := os.ReadFile(cache)
-	if err != nil || json.Unmarshal(b, &entry) != nil || entry.Sample == nil || boot == "" {
+	if jsonfile.Read(cache, &entry) != nil || entry.Sample == nil || boot == "" {
 		return sample{}, false
 	}
 	return *entry.Sample, entry.Boot == boot
@@ -166,9 +162,8 @@ func save(cache, boot string, s sample) {
 	if cache == "" {
 		return
 	}
-	b, err := json.Marshal(cacheEntry{boot, &s})
-	if err != nil || os.MkdirAll(filepath.Dir(cache), 0o700) != nil {
+	if os.MkdirAll(filepath.Dir(cache), 0o700) != nil {
 		return
 	}
-	_ = atomicfile.Write(cache, b, 0o600, atomicfile.NoSync)
+	_ = jsonfile.Write(cache, cacheEntry{boot, &s}, 0o600, atomicfile.NoSync)
 }

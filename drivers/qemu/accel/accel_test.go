@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 	"unsafe"
+
+	"github.com/berthd/berth/internal/lib/hostproc"
 )
 
 func TestEvaluate(t *testing.T) {
@@ -46,7 +48,7 @@ func TestProbe(t *testing.T) {
 	if _, err := os.Stat("/dev/kvm"); err != nil {
 		return
 	}
-	if again, ok := load(cache, bootID()); !ok || evaluate(again, nil) != r {
+	if again, ok := load(cache, hostproc.BootID()); !ok || evaluate(again, nil) != r {
 		t.Errorf("cached result is %+v, %v; want %+v", again, ok, r)
 	}
 	if _, ok := load(cache, "another boot"); ok {

@@ -2,11 +2,11 @@ package image
 
 import (
 	"context"
-	"encoding/json"
 	"os"
 	"strings"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 )
@@ -49,10 +49,7 @@ func (s *Store) obtain(ctx context.Context, rs *resolvedSource, progress Progres
 		release()
 		return nil, nil, problem.New(problem.Unavailable, "image", "the download has digest %s, expected %s", base.Digest, confirmed)
 	}
-	b, err := json.Marshal(record{Ref: rs.origin.String(), Digest: confirmed})
-	if err == nil {
-		err = atomicfile.Write(s.accessPath(rs, confirmed), b, 0o600, atomicfile.NoSync)
-	}
+	err = jsonfile.Write(s.accessPath(rs, confirmed), record{Ref: rs.origin.String(), Digest: confirmed}, 0o600, atomicfile.NoSync)
 	if err != nil { // the next use asks the servers again
 		s.cfg.Log.Warn("cannot record a namespace's access to an image", "image", rs.origin, "error", err)
 	}

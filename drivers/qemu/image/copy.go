@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 // Create creates an empty target for a disk copy. backing, if not empty, is the relative name of
@@ -56,7 +57,7 @@ func convert(ctx context.Context, bytes int64, format, to string, source ...stri
 	if err := qemuImg(ctx, convertLimits(bytes), append(append(args, source...), to)...); err != nil {
 		return fmt.Errorf("copying a disk: %w", noSpace(err))
 	}
-	return syncFile(to)
+	return atomicfile.Sync(to)
 }
 
 // OnBase rebases a standalone qcow2 onto a base in the same directory, so that only the
@@ -69,7 +70,7 @@ func OnBase(ctx context.Context, path, base, format string) error {
 	if err := qemuImg(ctx, convertLimits(bytes), "rebase", "-f", "qcow2", "-b", "./"+filepath.Base(base), "-F", format, path); err != nil {
 		return fmt.Errorf("rebasing a disk onto its image: %w", noSpace(err))
 	}
-	return syncFile(path)
+	return atomicfile.Sync(path)
 }
 
 // Measure returns the size of a qcow2 that holds the data of a disk and of its base image. QEMU may

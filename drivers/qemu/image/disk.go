@@ -13,7 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/internal/image/diskimage"
+	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/bytesize"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 )
 
@@ -141,13 +143,13 @@ func (s *Store) build(ctx context.Context, base *Base, spec DiskSpec, bytes int6
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.Chmod(temp, 0o600), syncFile(temp)); err != nil {
+	if err := errors.Join(os.Chmod(temp, 0o600), atomicfile.Sync(temp)); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, spec.Path); err != nil {
 		return err
 	}
-	return syncFile(filepath.Dir(spec.Path))
+	return atomicfile.Sync(filepath.Dir(spec.Path))
 }
 
 // Grow enlarges a disk that no QEMU has open.
@@ -203,7 +205,7 @@ func copyFile(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(dst, &contextReader{ctx: ctx, Reader: src})
+	_, err = io.Copy(dst, streamio.WithContext(ctx, src))
 	return errors.Join(err, dst.Sync(), dst.Close())
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/internal/image/diskimage"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/bytesize"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -188,7 +189,7 @@ func (s *Store) install(base *Base, path string) (release func(), err error) {
 	}
 	for _, p := range []string{path + ".json", path} {
 		if err == nil {
-			err = errors.Join(os.Chmod(p, 0o444), syncFile(p))
+			err = errors.Join(os.Chmod(p, 0o444), atomicfile.Sync(p))
 		}
 	}
 	release = s.pin(base.Path)
@@ -200,7 +201,7 @@ func (s *Store) install(base *Base, path string) (release func(), err error) {
 		s.mu.Unlock()
 	}
 	if err == nil {
-		err = syncFile(s.path("bases"))
+		err = atomicfile.Sync(s.path("bases"))
 	}
 	if err != nil {
 		release()
@@ -210,19 +211,7 @@ func (s *Store) install(base *Base, path string) (release func(), err error) {
 }
 
 func (s *Store) recordSource(rs *resolvedSource, digest string) error {
-	b, err := json.Marshal(record{Ref: rs.origin.String(), Version: rs.version, Digest: digest})
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(s.path("refs", rs.ref), b, 0o600, atomicfile.NoSync)
-}
-
-func syncFile(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return jsonfile.Write(s.path("refs", rs.ref), record{Ref: rs.origin.String(), Version: rs.version, Digest: digest}, 0o600, atomicfile.NoSync)
 }
 
 // reservedBytes is the space that the store leaves free on its file system.

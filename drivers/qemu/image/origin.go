@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 )
 
@@ -164,19 +165,6 @@ func (o *fileOrigin) fetch(ctx context.Context, d *download) error {
 	if err := d.expect(info.Size()); err != nil {
 		return err
 	}
-	_, err = io.Copy(d, &contextReader{ctx: ctx, Reader: f})
+	_, err = io.Copy(d, streamio.WithContext(ctx, f))
 	return err
-}
-
-// contextReader is an io.Reader that fails once its context is cancelled.
-type contextReader struct {
-	ctx context.Context
-	io.Reader
-}
-
-func (r *contextReader) Read(p []byte) (int, error) {
-	if r.ctx.Err() != nil {
-		return 0, context.Cause(r.ctx)
-	}
-	return r.Reader.Read(p)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 )
 
@@ -36,7 +37,7 @@ func (rs *resolvedSource) transfer(ctx context.Context, d *download) (err error)
 		defer func() { d.via = nil }()
 		return rs.origin.fetch(ctx, d)
 	}
-	d.release, err = rs.Peers.FetchBlob(ctx, drivers.Blob{Image: rs.Ref, Digest: digest, Origin: origin}, writerFunc(d.store))
+	d.release, err = rs.Peers.FetchBlob(ctx, drivers.Blob{Image: rs.Ref, Digest: digest, Origin: origin}, streamio.WriterFunc(d.store))
 	if errors.Is(err, drivers.ErrCorruptPeer) || resumed && problem.Is(err, problem.Conflict) { // Conflict: the origin cannot resume
 		if err = d.reset(); err == nil {
 			err = rs.origin.fetch(ctx, d)
@@ -44,10 +45,6 @@ func (rs *resolvedSource) transfer(ctx context.Context, d *download) (err error)
 	}
 	return err
 }
-
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 // OpenBlob opens the base that is identical to the download with a digest. A converted image has none.
 func (s *Store) OpenBlob(digest string) (drivers.BlobReader, error) {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+
+	"github.com/berthd/berth/internal/lib/atomicfile"
 )
 
 // Size validates an existing disk and returns its virtual size in bytes, or 0 if it does not exist.
@@ -25,15 +27,6 @@ func Flatten(ctx context.Context, path, pathFormat, format, to string) error {
 		return err
 	}
 	return convert(ctx, bytes, format, to, "-U", "-f", pathFormat, path)
-}
-
-// Snapshots returns the tags of a qcow2 disk's internal snapshots. QEMU may have the disk open.
-func Snapshots(ctx context.Context, path string) (tags []string, err error) {
-	all, err := SnapshotTimes(ctx, path)
-	for _, s := range all {
-		tags = append(tags, s.Name)
-	}
-	return tags, err
 }
 
 // SnapshotTime is an internal snapshot's tag, and its creation time in Unix seconds.
@@ -60,7 +53,7 @@ func AddSnapshot(ctx context.Context, path, tag string) error {
 	if err := qemuImg(ctx, editLimits(path, 0), "snapshot", "-c", tag, path); err != nil {
 		return fmt.Errorf("restoring a snapshot: %w", noSpace(err))
 	}
-	return syncFile(path)
+	return atomicfile.Sync(path)
 }
 
 // Overwrite fills the qcow2 disk at path from the qcow2 layers in files, oldest first. It
@@ -88,7 +81,7 @@ func Overwrite(ctx context.Context, path string, files []string, scratch string)
 			return fmt.Errorf("restoring a disk: %w", noSpace(err))
 		}
 	}
-	return syncFile(path)
+	return atomicfile.Sync(path)
 }
 
 // editLimits returns the limits for adding the given bytes to an existing disk, whose snapshots can

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	goqemu "github.com/digitalocean/go-qemu/qmp"
+
+	"github.com/berthd/berth/internal/lib/wake"
 )
 
 // Synthetic events, which this package generates.
@@ -69,10 +71,7 @@ func (s *Events) add(e Event) {
 	}
 	s.queue = append(s.queue, e)
 	s.mu.Unlock()
-	select {
-	case s.notify <- struct{}{}:
-	default:
-	}
+	wake.Signal(s.notify)
 }
 
 // subscribers is the set of a monitor's subscriptions.

@@ -88,9 +88,6 @@ func Ref(namespace, release string, packages []string, maven ...string) berthv1.
 	return berthv1.StoreImage{Namespace: namespace, Repository: "debian", Tag: key(release, packages, maven)}
 }
 
-// Name returns Ref as text for a task's config.
-func Name(namespace string, packages []string) string { return Ref(namespace, "", packages).String() }
-
 // Config returns the configuration of the image that consists of the layer.
 func (l *Layer) Config() ocispec.Image {
 	return ocispec.Image{

@@ -110,7 +110,7 @@ func TestCheck(t *testing.T) {
 			t.Errorf("Check(%q) = %v", packages, err)
 		}
 	}
-	if Name("a", []string{"jq", "curl", "jq"}) != Name("a", []string{"curl", "jq"}) || Name("a", []string{"jq"}) == Name("a", []string{"curl"}) {
+	if Ref("a", "", []string{"jq", "curl", "jq"}) != Ref("a", "", []string{"curl", "jq"}) || Ref("a", "", []string{"jq"}) == Ref("a", "", []string{"curl"}) {
 		t.Error("the name must depend on the set of packages, and only on that")
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/workload/interactive"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -94,27 +95,7 @@ func execFrame(f *berthv1.ExecFrame) *berthv1.StreamFrame {
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Exec{Exec: f}}
 }
 
-type writerFunc func([]byte) (int, error)
-
-func (w writerFunc) Write(b []byte) (int, error) { return w(b) }
-
 // execWriter sends a command's output.
 func execWriter(frame func([]byte) *berthv1.ExecFrame, out *sender) io.Writer {
-	return writerFunc(func(b []byte) (int, error) {
-		return sendChunks(b, out, func(b []byte) *berthv1.StreamFrame { return execFrame(frame(b)) })
-	})
-}
-
-// sendChunks sends bytes in frames of at most chunkSize bytes.
-func sendChunks(b []byte, out *sender, frame func([]byte) *berthv1.StreamFrame) (int, error) {
-	written := 0
-	for len(b) > 0 {
-		n := min(len(b), chunkSize)
-		if err := out.send(frame(b[:n])); err != nil {
-			return written, err
-		}
-		written += n
-		b = b[n:]
-	}
-	return written, nil
+	return streamio.Sender(chunkSize, func(b []byte) error { return out.send(execFrame(frame(b))) })
 }

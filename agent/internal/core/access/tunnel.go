@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/agent/internal/network/netns"
 	"github.com/berthd/berth/agent/internal/workload/interactive"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/internal/network/nodenet"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -191,10 +192,8 @@ func splice(ctx context.Context, conn net.Conn, out *sender, in <-chan *berthv1.
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	written := make(chan error, 1)
 	go func() { written <- writeFrames(ctx, conn, in) }()
-	_, err := io.Copy(writerFunc(func(b []byte) (int, error) {
-		return sendChunks(b, out, func(b []byte) *berthv1.StreamFrame {
-			return tunnelFrame(&berthv1.TunnelFrame{Body: &berthv1.TunnelFrame_Data{Data: b}})
-		})
+	_, err := io.Copy(streamio.Sender(chunkSize, func(b []byte) error {
+		return out.send(tunnelFrame(&berthv1.TunnelFrame{Body: &berthv1.TunnelFrame_Data{Data: b}}))
 	}), conn)
 	if err == nil {
 		err = out.send(tunnelFrame(&berthv1.TunnelFrame{Body: &berthv1.TunnelFrame_Eof{Eof: true}}))

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -170,10 +171,8 @@ func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *se
 		}
 	}()
 	s.log.Info("attaching to a VM", "alloc", task.AllocID, "task", task.Name, "channel", start.GetChannel())
-	output := writerFunc(func(b []byte) (int, error) {
-		return sendChunks(b, out, func(b []byte) *berthv1.StreamFrame {
-			return attachFrame(&berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: b}})
-		})
+	output := streamio.Sender(chunkSize, func(b []byte) error {
+		return out.send(attachFrame(&berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: b}}))
 	})
 	if err := a.Attach(ctx, task.ID, drivers.Capability(start.GetChannel()), readWriter{inputReader, output}); err != nil {
 		return err

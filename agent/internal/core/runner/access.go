@@ -3,6 +3,7 @@ package runner
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -191,10 +192,7 @@ func (m *Manager) StopAll(ctx context.Context, reason string) error {
 func (m *Manager) StopAllExcept(ctx context.Context, reason string, jobs map[string]bool) error {
 	m.mu.Lock()
 	m.stopping = true
-	all := make([]*alloc, 0, len(m.allocs))
-	for _, a := range m.allocs {
-		all = append(all, a)
-	}
+	all := slices.Collect(maps.Values(m.allocs))
 	m.mu.Unlock()
 	all = slices.DeleteFunc(all, func(a *alloc) bool {
 		a.mu.Lock()

@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -168,15 +170,7 @@ func (m *Manager) update(p assignedAlloc, complete bool) {
 }
 
 func sameStates(a, b []*berthv1.TaskState) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for i := range a {
-		if !proto.Equal(a[i], b[i]) {
-			return false
-		}
-	}
-	return true
+	return slices.EqualFunc(a, b, func(x, y *berthv1.TaskState) bool { return proto.Equal(x, y) })
 }
 
 // remove stops and then deletes an allocation that is no longer assigned to the node.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -142,7 +143,7 @@ func (s *spec) interpolate(t *drivers.Task) error {
 	maps.Copy(t.Env, s.setup.Env)
 	n := interpolator{node: s.node, env: maps.Clone(t.Env)}
 	var envErr error
-	for _, key := range sortedKeys(s.task.GetEnv()) {
+	for _, key := range slices.Sorted(maps.Keys(s.task.GetEnv())) {
 		if v, err := n.expand(s.field("env."+key), s.task.GetEnv()[key]); err == nil {
 			t.Env[key] = v
 		} else if envErr == nil {

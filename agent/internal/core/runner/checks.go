@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -348,15 +349,9 @@ func (a *alloc) reportIfChanged(urgent bool) {
 
 // sameReady reports whether the same service instances are ready.
 func sameReady(a, b []*berthv1.ServiceInstance) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for i := range a {
-		if a[i].GetService() != b[i].GetService() || a[i].GetReady() != b[i].GetReady() {
-			return false
-		}
-	}
-	return true
+	return slices.EqualFunc(a, b, func(x, y *berthv1.ServiceInstance) bool {
+		return x.GetService() == y.GetService() && x.GetReady() == y.GetReady()
+	})
 }
 
 // restoreHealth loads the health that the previous agent stored, or else the servers' copy.

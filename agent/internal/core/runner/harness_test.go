@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -343,7 +345,7 @@ func testNode(id string) *berthv1.Node {
 // jobOf returns a job with one group "g", whose tasks have these mock configs by name.
 func jobOf(kind berthv1.Job_Type, tasks map[string]map[string]any) *berthv1.Job {
 	g := &berthv1.Group{Name: "g"}
-	for _, name := range sortedKeys(tasks) {
+	for _, name := range slices.Sorted(maps.Keys(tasks)) {
 		g.Tasks = append(g.Tasks, &berthv1.Task{Name: name, Driver: "mock", Config: mustStruct(tasks[name])})
 	}
 	return &berthv1.Job{Namespace: "default", Name: "j", Version: 1, Type: kind, Groups: []*berthv1.Group{g}}

@@ -2,7 +2,8 @@ package runner
 
 import (
 	"fmt"
-	"sort"
+	"maps"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -60,7 +61,7 @@ func (n interpolator) expandStruct(field string, s *structpb.Struct) (*structpb.
 		return nil, nil
 	}
 	out := &structpb.Struct{Fields: make(map[string]*structpb.Value, len(s.GetFields()))}
-	for _, key := range sortedKeys(s.GetFields()) {
+	for _, key := range slices.Sorted(maps.Keys(s.GetFields())) {
 		v, err := n.expandValue(field+"."+key, s.GetFields()[key])
 		if err != nil {
 			return nil, err
@@ -90,15 +91,6 @@ func (n interpolator) expandValue(field string, v *structpb.Value) (*structpb.Va
 		return structpb.NewListValue(list), nil
 	}
 	return v, nil
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
-	return keys
 }
 
 // clip shortens untrusted text for use in a message.

@@ -36,7 +36,6 @@ type session struct {
 	conn           grpc.ClientConnInterface
 	stream         grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
 	rpc            berthv1.AgentServiceClient
-	cancel         context.CancelCauseFunc
 	silenceTimer   *time.Timer // closes the session if the server is silent
 	silenceTimeout time.Duration
 
@@ -69,7 +68,7 @@ func (c *Client) runSession(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	s := &session{
-		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, silenceTimeout: welcomeTimeout,
+		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), silenceTimeout: welcomeTimeout,
 		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1),
 	}
 	s.silenceTimer = time.AfterFunc(welcomeTimeout, func() {

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -90,20 +91,11 @@ func (r *Runner) start(key string, command []string) *run {
 func execute(command []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	var output tail
+	output := streamio.Tail{Max: maxOutput}
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &output, &output, time.Second
 	if err := cmd.Run(); err != nil && (cmd.ProcessState == nil || !cmd.ProcessState.Success()) {
-		return problem.New(problem.Invalid, "", "%s failed: %v: %q", command[0], err, strings.TrimSpace(string(output)))
+		return problem.New(problem.Invalid, "", "%s failed: %v: %q", command[0], err, strings.TrimSpace(output.String()))
 	}
 	return nil
-}
-
-// tail keeps the last bytes that were written to it.
-type tail []byte
-
-func (t *tail) Write(p []byte) (int, error) {
-	*t = append(*t, p...)
-	*t = (*t)[max(0, len(*t)-maxOutput):]
-	return len(p), nil
 }

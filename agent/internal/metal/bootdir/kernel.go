@@ -2,7 +2,6 @@ package bootdir
 
 import (
 	"bytes"
-	"compress/gzip"
 	"debug/elf"
 	"fmt"
 	"io"
@@ -13,10 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
-
 	"github.com/berthd/berth/agent/internal/metal/modules"
+	"github.com/berthd/berth/internal/lib/compression"
 	"github.com/berthd/berth/problem"
 )
 
@@ -193,25 +190,15 @@ func readDecompressed(path string) ([]byte, error) {
 	return decompress(data, filepath.Ext(path))
 }
 
-func decompress(data []byte, extension string) (_ []byte, err error) {
-	var r io.Reader
-	switch extension {
-	case ".gz":
-		r, err = gzip.NewReader(bytes.NewReader(data))
-	case ".xz":
-		r, err = xz.NewReader(bytes.NewReader(data))
-	case ".zst":
-		var z *zstd.Decoder
-		if z, err = zstd.NewReader(bytes.NewReader(data), zstd.WithDecoderConcurrency(1)); err == nil {
-			defer z.Close()
-		}
-		r = z
-	default:
+func decompress(data []byte, extension string) ([]byte, error) {
+	if !slices.Contains([]string{".gz", ".xz", ".zst"}, extension) {
 		return data, nil
 	}
+	r, err := compression.NewReader(bytes.NewReader(data), extension)
 	if err != nil {
 		return nil, err
 	}
+	defer r.Close()
 	if data, err = io.ReadAll(io.LimitReader(r, maxFile+1)); len(data) > maxFile {
 		return nil, fmt.Errorf("the file decompresses to more than %d MiB", maxFile>>20)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/streamio"
 )
 
 const (
@@ -89,7 +90,7 @@ func (c *console) connect(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
 		session, end := context.WithCancel(ctx)
 		start, offset := time.Now(), c.offset()
-		err := c.bmc.Console(session, &consoleInput{ctx: session, input: c.input}, c)
+		err := c.bmc.Console(session, c.inputUntil(session), c)
 		end()
 		if failures++; c.offset() != offset || time.Since(start) > maxReconnect {
 			backoff.Reset()
@@ -165,22 +166,14 @@ func (c *console) follow(ctx context.Context, offset int64, send func([]byte) er
 	}
 }
 
-// consoleInput reads the input of attached operators during one session.
-type consoleInput struct {
-	ctx     context.Context
-	input   <-chan []byte
-	pending []byte
-}
-
-func (k *consoleInput) Read(p []byte) (int, error) {
-	for len(k.pending) == 0 {
+// inputUntil returns the input of attached operators during one session.
+func (c *console) inputUntil(session context.Context) io.Reader {
+	return streamio.Receiver(func() ([]byte, error) {
 		select {
-		case k.pending = <-k.input:
-		case <-k.ctx.Done():
-			return 0, io.EOF
+		case data := <-c.input:
+			return data, nil
+		case <-session.Done():
+			return nil, io.EOF
 		}
-	}
-	n := copy(p, k.pending)
-	k.pending = k.pending[n:]
-	return n, nil
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -30,7 +31,7 @@ type Command []string
 // Move makes the machine's port an access port of a VLAN. When ctx is done, it kills the command
 // and its children, so that they cannot undo a later move.
 func (c Command) Move(ctx context.Context, m *berthv1.Machine, vlan uint32) error {
-	spec, output := m.GetSpec(), &tail{}
+	spec, output := m.GetSpec(), &streamio.Tail{Max: maxOutput}
 	cmd := exec.CommandContext(ctx, c[0], c[1:]...)
 	cmd.Env = append(os.Environ(),
 		"BERTH_SWITCH="+spec.GetSwitch(), "BERTH_SWITCH_PORT="+spec.GetSwitchPort(), fmt.Sprint("BERTH_VLAN=", vlan),
@@ -48,18 +49,9 @@ func (c Command) Move(ctx context.Context, m *berthv1.Machine, vlan uint32) erro
 	if ctx.Err() != nil {
 		kind, cause = problem.Timeout, "it did not finish within switch_timeout"
 	}
-	if text := strings.Join(strings.Fields(string(output.data)), " "); text != "" {
+	if text := strings.Join(strings.Fields(output.String()), " "); text != "" {
 		cause += ": " + text
 	}
 	return problem.New(kind, "", "the switch hook did not move port %s of %s to VLAN %d: %s", spec.GetSwitchPort(), spec.GetSwitch(), vlan, cause).
 		WithRemedy("check the switch, the machine's -switch and -switch-port, and the conductor's switch_hook")
-}
-
-// tail keeps the last maxOutput bytes that are written to it.
-type tail struct{ data []byte }
-
-func (t *tail) Write(p []byte) (int, error) {
-	t.data = append(t.data, p...)
-	t.data = t.data[max(0, len(t.data)-maxOutput):]
-	return len(p), nil
 }

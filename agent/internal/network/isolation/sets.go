@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
+	"go4.org/netipx"
 	"golang.org/x/sys/unix"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -91,21 +92,11 @@ func (t *table) addPrefixes(name string, f family, prefixes []netip.Prefix) *set
 		}
 		covering = p
 		s.Elements = append(s.Elements, nftables.SetElement{Key: p.Masked().Addr().AsSlice()})
-		if end := addressAfter(p); end.IsValid() {
+		if end := netipx.PrefixLastIP(p).Next(); end.IsValid() { // invalid at the end of the address space
 			s.Elements = append(s.Elements, nftables.SetElement{Key: end.AsSlice(), IntervalEnd: true})
 		}
 	}
 	return s
-}
-
-// addressAfter returns the address that follows a prefix. It is invalid at the end of the address space.
-func addressAfter(p netip.Prefix) netip.Addr {
-	last := p.Addr().AsSlice()
-	for i := p.Bits(); i < p.Addr().BitLen(); i++ {
-		last[i/8] |= 0x80 >> (i % 8)
-	}
-	a, _ := netip.AddrFromSlice(last)
-	return a.Next()
 }
 
 // addPorts adds a set of the family's addresses, protocols and ports. The ranges must be disjoint.

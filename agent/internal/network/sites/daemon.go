@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/internal/engine/ovn"
 	"github.com/berthd/berth/internal/lib/daemon"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/hostproc"
 )
 
 const (
@@ -45,21 +46,11 @@ type process struct {
 	logRead int64
 }
 
-// startTime returns the start time of a process that has not exited, or "".
-func startTime(pid int) string {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) < 20 || fields[0] == "Z" {
-		return ""
-	}
-	return fields[19]
-}
-
 // running returns the daemon's PID, or 0 if it has exited, and the digest of its description.
 func (a *appliance) running() (pid int, described string) {
 	var started string
 	record, _ := os.ReadFile(a.file("process"))
-	if _, err := fmt.Sscan(string(record), &pid, &started, &described); err != nil || startTime(pid) != started {
+	if _, err := fmt.Sscan(string(record), &pid, &started, &described); err != nil || hostproc.StartTime(pid) != started {
 		return 0, described
 	}
 	return pid, described
@@ -107,7 +98,7 @@ func (a *appliance) start(cmd *exec.Cmd, env []string, described string) error {
 		return fmt.Errorf("starting %s: %w", cmd.Path, err)
 	}
 	a.started, a.failing = time.Now(), time.Time{}
-	record := fmt.Sprintln(cmd.Process.Pid, cmp.Or(startTime(cmd.Process.Pid), "exited"), described)
+	record := fmt.Sprintln(cmd.Process.Pid, cmp.Or(hostproc.StartTime(cmd.Process.Pid), "exited"), described)
 	if err := os.WriteFile(a.file("process"), []byte(record), 0o600); err != nil {
 		return errors.Join(err, cmd.Process.Kill())
 	}

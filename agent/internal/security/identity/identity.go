@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/hook"
 	"github.com/berthd/berth/agent/internal/core/taskfile"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -100,7 +101,7 @@ func write(t *hook.Task, token string) error {
 
 // subscribe returns the task's subscription, which lasts until the task is dead.
 func (h *Hook) subscribe(t *hook.Task) *subscription {
-	id, wake := t.Resolved.ID, t.Wake
+	id, wakeTask := t.Resolved.ID, t.Wake
 	if s, ok := h.subscriptions.Load(id); ok {
 		return s.(*subscription)
 	}
@@ -116,11 +117,8 @@ func (h *Hook) subscribe(t *hook.Task) *subscription {
 				return
 			case <-s.C:
 			}
-			wake()
-			select {
-			case s.changed <- struct{}{}:
-			default:
-			}
+			wakeTask()
+			wake.Signal(s.changed)
 		}
 	})
 	return s

@@ -1,7 +1,6 @@
 package announce
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -59,8 +58,7 @@ func loadRecords(dir string, log *slog.Logger) map[controller.Key]record {
 			continue
 		}
 		var r record
-		data, err := os.ReadFile(filepath.Join(dir, e.Name()))
-		if err = errors.Join(err, json.Unmarshal(data, &r)); err != nil || !r.Address.IsValid() {
+		if err := jsonfile.Read(filepath.Join(dir, e.Name()), &r); err != nil || !r.Address.IsValid() {
 			log.Warn("ignoring the unreadable record of a load balancer's address", "file", e.Name(), "error", err)
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/internal/engine/haproxy"
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -78,10 +79,7 @@ func (r *replica) setRejection(text string) {
 		r.log.Warn("a gateway's configuration is not in use", "reason", text)
 	}
 	r.rejection.Store(&text)
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(r.changed)
 	r.wake()
 }
 

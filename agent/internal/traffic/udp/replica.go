@@ -18,6 +18,7 @@ import (
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/lib/delay"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/internal/traffic/traffickind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -89,10 +90,7 @@ func (r *replica) run(ctx context.Context) {
 }
 
 func (r *replica) requestSync() {
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
+	wake.Signal(r.changed)
 }
 
 // sync updates the relay and returns its report, or nil if the relay is not running.

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 )
 
@@ -100,7 +101,7 @@ func (j *download) save(ctx context.Context, path string) error {
 	if sum != nil {
 		to = io.MultiWriter(f, sum.hash)
 	}
-	n, err := io.Copy(to, io.LimitReader(contextReader{ctx, body}, j.maxBytes+1))
+	n, err := io.Copy(to, io.LimitReader(streamio.WithContext(ctx, body), j.maxBytes+1))
 	switch err = errors.Join(err, f.Close()); {
 	case err != nil:
 		return err
@@ -164,19 +165,6 @@ func webClient(transport http.RoundTripper, headers map[string]string) *http.Cli
 			return nil
 		},
 	}
-}
-
-// contextReader fails once its context is cancelled.
-type contextReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (c contextReader) Read(p []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.r.Read(p)
 }
 
 func errTooLarge(maxBytes int64) error {

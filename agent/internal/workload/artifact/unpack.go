@@ -4,8 +4,6 @@ import (
 	"archive/tar"
 	"archive/zip"
 	"bufio"
-	"compress/bzip2"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -17,9 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-	"github.com/ulikunitz/xz"
-
+	"github.com/berthd/berth/internal/lib/compression"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 )
 
@@ -60,12 +57,12 @@ func (u *unpacker) stream(ctx context.Context, archive string, from *source) err
 		return err
 	}
 	defer f.Close()
-	plain, err := decompress(bufio.NewReader(f), from.archive)
+	plain, err := compression.NewReader(bufio.NewReader(f), from.archive)
 	if err != nil {
 		return err
 	}
 	defer plain.Close()
-	content := contextReader{ctx, plain}
+	content := streamio.WithContext(ctx, plain)
 	if from.singleFile {
 		return u.add(&tar.Header{Typeflag: tar.TypeReg, Name: strings.TrimSuffix(from.name, "."+from.archive), Mode: 0o644}, content)
 	}
@@ -81,26 +78,6 @@ func (u *unpacker) stream(ctx context.Context, archive string, from *source) err
 			return err
 		}
 	}
-}
-
-// decompress returns the content of a file of an archive type other than zip.
-func decompress(r io.Reader, kind string) (io.ReadCloser, error) {
-	switch {
-	case strings.HasSuffix(kind, "gz"):
-		return gzip.NewReader(r)
-	case strings.HasSuffix(kind, "bz2"):
-		return io.NopCloser(bzip2.NewReader(r)), nil
-	case strings.HasSuffix(kind, "xz"):
-		z, err := xz.NewReader(r)
-		return io.NopCloser(z), err
-	case strings.HasSuffix(kind, "zst"):
-		z, err := zstd.NewReader(r)
-		if err != nil {
-			return nil, err
-		}
-		return z.IOReadCloser(), nil
-	}
-	return io.NopCloser(r), nil
 }
 
 func (u *unpacker) zip(ctx context.Context, archive string) error {
@@ -142,7 +119,7 @@ func (u *unpacker) addZipped(ctx context.Context, f *zip.File) error {
 	case mode.IsRegular(), mode&fs.ModeNamedPipe != 0 && f.UncompressedSize64 > 0: // zip records piped input as a FIFO
 		h.Typeflag = tar.TypeReg
 	}
-	return u.add(h, contextReader{ctx, content})
+	return u.add(h, streamio.WithContext(ctx, content))
 }
 
 // entryPath returns an entry's path relative to the archive's root. As in tar, a leading slash is ignored.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/agent/internal/core/discovery"
 	"github.com/berthd/berth/agent/internal/core/hook"
+	"github.com/berthd/berth/internal/lib/wake"
 	"github.com/berthd/berth/problem"
 )
 
@@ -77,7 +78,7 @@ func (*Hook) Recover(_ context.Context, t *hook.Task) error {
 
 // renderer returns the task's renderer, which follows the catalog until the task is dead.
 func (h *Hook) renderer(t *hook.Task) *renderer {
-	id, wake := t.Resolved.ID, t.Wake
+	id, wakeTask := t.Resolved.ID, t.Wake
 	if r, ok := h.renderers.Load(id); ok {
 		return r.(*renderer)
 	}
@@ -92,11 +93,8 @@ func (h *Hook) renderer(t *hook.Task) *renderer {
 				return
 			case <-r.sub.C:
 			}
-			wake()
-			select {
-			case r.changed <- struct{}{}:
-			default:
-			}
+			wakeTask()
+			wake.Signal(r.changed)
 		}
 	})
 	return r

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/image/imagestore"
@@ -36,7 +37,7 @@ func (s operatorService) RestoreImageFile(stream grpc.ClientStreamingServer[bert
 	if keeper == nil {
 		return problem.New(problem.Unsupported, "", "this server has no image store")
 	}
-	digest, err := keeper.Restore(&chunkReader{stream: stream})
+	digest, err := keeper.Restore(streamio.FromStream(stream.Recv))
 	if err != nil {
 		return err
 	}

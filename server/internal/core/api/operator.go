@@ -3,13 +3,12 @@ package api
 import (
 	"bufio"
 	"context"
-	"errors"
-	"io"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/internal/workload/queuepolicy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -63,7 +62,8 @@ func (s operatorService) checkPeer(ctx context.Context, id string) error {
 }
 
 func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[berthv1.SnapshotChunk]) error {
-	out := bufio.NewWriterSize(chunkWriter{stream}, chunkSize)
+	send := func(data []byte) error { return stream.Send(&berthv1.SnapshotChunk{Data: data}) }
+	out := bufio.NewWriterSize(streamio.Sender(chunkSize, send), chunkSize)
 	if err := s.a.raft.Save(stream.Context(), out); err != nil {
 		return err
 	}
@@ -74,22 +74,8 @@ func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grp
 	return nil
 }
 
-// chunkWriter sends written bytes as chunks.
-type chunkWriter struct {
-	stream grpc.ServerStreamingServer[berthv1.SnapshotChunk]
-}
-
-func (w chunkWriter) Write(data []byte) (int, error) {
-	for rest := data; len(rest) > 0; rest = rest[min(len(rest), chunkSize):] {
-		if err := w.stream.Send(&berthv1.SnapshotChunk{Data: rest[:min(len(rest), chunkSize)]}); err != nil {
-			return 0, err
-		}
-	}
-	return len(data), nil
-}
-
 func (s operatorService) RestoreSnapshot(stream grpc.ClientStreamingServer[berthv1.SnapshotChunk, berthv1.RestoreSnapshotResponse]) error {
-	if err := s.a.raft.Restore(stream.Context(), &chunkReader{stream: stream}); err != nil {
+	if err := s.a.raft.Restore(stream.Context(), streamio.FromStream(stream.Recv)); err != nil {
 		return err
 	}
 	view := s.a.store.View()
@@ -97,30 +83,6 @@ func (s operatorService) RestoreSnapshot(stream grpc.ClientStreamingServer[berth
 		Revision: view.Revision(), ClusterId: view.ClusterID(),
 		UnconfirmedCredentials: uint32(len(restored.Unconfirmed(view, time.Now()))),
 	})
-}
-
-// chunkReader reads the chunks of a stream.
-type chunkReader struct {
-	stream interface {
-		Recv() (*berthv1.SnapshotChunk, error)
-	}
-	rest []byte
-}
-
-func (r *chunkReader) Read(into []byte) (int, error) {
-	for len(r.rest) == 0 {
-		chunk, err := r.stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return 0, io.EOF
-		}
-		if err != nil {
-			return 0, err
-		}
-		r.rest = chunk.GetData()
-	}
-	n := copy(into, r.rest)
-	r.rest = r.rest[n:]
-	return n, nil
 }
 
 func (s operatorService) GetSchedulerConfig(context.Context, *berthv1.GetSchedulerConfigRequest) (*berthv1.SchedulerConfig, error) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
+	"github.com/berthd/berth/internal/lib/jsonfile"
 	"github.com/berthd/berth/problem"
 )
 
@@ -52,10 +53,7 @@ func (h *housekeeper) recordMembership() {
 	if c.conf.Stores != nil || !formed(h.r.raft) || h.recorded != nil && slices.Equal(h.recorded.Servers, record.Servers) {
 		return
 	}
-	data, err := json.Marshal(record)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(c.conf.DataDir, membershipFile), append(data, '\n'), 0o600, atomicfile.SyncDir)
-	}
+	err := jsonfile.Write(filepath.Join(c.conf.DataDir, membershipFile), record, 0o600, atomicfile.SyncDir)
 	if err == nil {
 		h.recorded = &record
 	} else if !h.recordFailed {

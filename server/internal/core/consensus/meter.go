@@ -16,7 +16,7 @@ const maxGroup = 128
 // meteredLog counts the writes to a log store.
 type meteredLog struct {
 	raft.LogStore
-	appends, entries, bytes, nanos atomic.Uint64
+	appends, entries, bytes atomic.Uint64
 
 	tail logTail
 }
@@ -27,10 +27,7 @@ func (m *meteredLog) StoreLog(l *raft.Log) error { return m.StoreLogs([]*raft.Lo
 // StoreLogs implements raft.LogStore. The store syncs once per call.
 func (m *meteredLog) StoreLogs(logs []*raft.Log) error {
 	m.tail.advance(logs)
-	start := time.Now()
-	err := m.LogStore.StoreLogs(logs)
-	m.nanos.Add(uint64(time.Since(start)))
-	if err != nil {
+	if err := m.LogStore.StoreLogs(logs); err != nil {
 		return err
 	}
 	var n uint64
@@ -112,19 +109,13 @@ func (m *meteredFSM) Snapshot() (raft.FSMSnapshot, error) {
 
 // Stats holds this server's counters since it started, and its position in the log.
 type Stats struct {
-	// LogAppends counts log writes, each with one sync. LogEntries, LogBytes and LogTime are the
-	// total entries, entry data and duration of those writes.
+	// LogAppends counts log writes, each with one sync. LogEntries and LogBytes are the
+	// total entries and entry data of those writes.
 	LogAppends, LogEntries, LogBytes uint64
-	LogTime                          time.Duration
 	// Applied counts applied commands. ApplyBatches counts the batches in which they were applied.
 	Applied, ApplyBatches uint64
 	// LastIndex is the last entry in the log, and SnapshotIndex the last one in a snapshot.
-	LastIndex, CommitIndex, AppliedIndex, SnapshotIndex uint64
-	Term                                                uint64
+	LastIndex, SnapshotIndex uint64
 	// Elections counts how often this server became leader.
 	Elections uint64
-	// Leader reports leadership. Voters and Members count the Raft voters and the live gossip
-	// members.
-	Leader                     bool
-	Voters, Nonvoters, Members int
 }

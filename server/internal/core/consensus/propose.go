@@ -222,28 +222,14 @@ func (c *Consensus) raftStat(get func(*raft.Raft) uint64) uint64 {
 // Stats returns the counters.
 func (c *Consensus) Stats() Stats {
 	s := Stats{LogAppends: c.log.appends.Load(), LogEntries: c.log.entries.Load(), LogBytes: c.log.bytes.Load(),
-		LogTime: time.Duration(c.log.nanos.Load()), Applied: c.fsm.applied.Load(), ApplyBatches: c.fsm.batches.Load(),
-		Elections: c.elections.Load()}
+		Applied: c.fsm.applied.Load(), ApplyBatches: c.fsm.batches.Load(), Elections: c.elections.Load()}
 	r := c.running.Load()
 	if r == nil {
 		return s
 	}
-	s.LastIndex, s.CommitIndex, s.AppliedIndex, s.Term = r.raft.LastIndex(), r.raft.CommitIndex(), r.raft.AppliedIndex(), r.raft.CurrentTerm()
+	s.LastIndex = r.raft.LastIndex()
 	if snapshots, err := c.stores.Snapshots.List(); err == nil && len(snapshots) > 0 {
 		s.SnapshotIndex = snapshots[0].Index
-	}
-	s.Leader = r.raft.State() == raft.Leader
-	for _, p := range r.raft.GetConfiguration().Configuration().Servers {
-		if p.Suffrage == raft.Voter {
-			s.Voters++
-		} else {
-			s.Nonvoters++
-		}
-	}
-	for _, m := range r.gossip.Members() {
-		if m.State == Alive {
-			s.Members++
-		}
 	}
 	return s
 }

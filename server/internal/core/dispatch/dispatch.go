@@ -13,7 +13,9 @@ package dispatch
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -255,9 +257,5 @@ func (d *Dispatcher) session(nodeID string) *session {
 func (d *Dispatcher) allSessions() []*session {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := make([]*session, 0, len(d.sessions))
-	for _, s := range d.sessions {
-		out = append(out, s)
-	}
-	return out
+	return slices.Collect(maps.Values(d.sessions))
 }

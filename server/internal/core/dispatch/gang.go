@@ -3,6 +3,7 @@ package dispatch
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 
@@ -69,11 +70,7 @@ func gangRoster(view *state.View, nodeID, allocID string) *berthv1.GangRoster {
 		}
 	}
 	ownSeat := seat{positions[own.Group()], own.Index()}
-	seats := make([]seat, 0, len(members))
-	for at := range members {
-		seats = append(seats, at)
-	}
-	slices.SortFunc(seats, seat.compare)
+	seats := slices.SortedFunc(maps.Keys(members), seat.compare)
 	roster := &berthv1.GangRoster{Rank: uint32(slices.Index(seats, ownSeat)), Size: uint32(len(seats))}
 	// A member that a release up to feature level 4 has placed has no tunnel.
 	tunneled := job.TunnelsGang(spec) && len(seats) <= maxRoster && !slices.ContainsFunc(seats, func(at seat) bool {

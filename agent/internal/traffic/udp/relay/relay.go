@@ -22,6 +22,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/berthd/berth/internal/lib/jsonfile"
 )
 
 // Files in the relay's directory.
@@ -119,11 +121,8 @@ func Run(ctx context.Context, dir string, accessLog io.Writer) error {
 
 // load applies as much of the configuration as it can.
 func (r *relay) load() error {
-	data, err := os.ReadFile(filepath.Join(r.dir, ConfigFile))
 	var config Config
-	if err == nil {
-		err = json.Unmarshal(data, &config)
-	}
+	err := jsonfile.Read(filepath.Join(r.dir, ConfigFile), &config)
 	if err != nil {
 		return fmt.Errorf("cannot read the UDP relay's configuration: %w", err)
 	}

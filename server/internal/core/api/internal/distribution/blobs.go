@@ -15,6 +15,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -63,25 +64,8 @@ func (b *backend) GetBlobRange(ctx context.Context, name string, digest ociregis
 	if err != nil {
 		return nil, err
 	}
-	return content{io.LimitReader(&download{stream: stream, rest: first.GetData()}, end-start), d}, nil
-}
-
-type download struct {
-	stream grpc.ServerStreamingClient[berthv1.ImageChunk]
-	rest   []byte
-}
-
-func (d *download) Read(p []byte) (int, error) {
-	for len(d.rest) == 0 {
-		chunk, err := d.stream.Recv()
-		if err != nil {
-			return 0, err
-		}
-		d.rest = chunk.GetData()
-	}
-	n := copy(p, d.rest)
-	d.rest = d.rest[n:]
-	return n, nil
+	data := io.MultiReader(bytes.NewReader(first.GetData()), streamio.FromStream(stream.Recv))
+	return content{io.LimitReader(data, end-start), d}, nil
 }
 
 func (b *backend) DeleteBlob(ctx context.Context, name string, digest ociregistry.Digest) error {
