@@ -87,7 +87,7 @@ const QuotaHandle = "quota"
 // PathHandle is the key in VolumeState.handle that has the path of a directory on its node.
 const PathHandle = "path"
 
-// ExemptHandle is a key in VolumeState.handle of an adopted directory, until its namespace is first found within its quota.
+// ExemptHandle is a key in VolumeState.handle of an adopted directory, or one in a restored cluster snapshot, until its namespace is first found within its quota.
 const ExemptHandle = "exempt"
 
 // RecycledDirectoriesField is the field of the refusal to delete a namespace if its only cause is directories in the

@@ -104,6 +104,11 @@ func (s volumeService) DeleteVolumeFiles(ctx context.Context, q *berthv1.DeleteV
 	if err != nil {
 		return nil, err
 	}
+	if owner := volumerules.Owner(s.a.Store.View(), v); owner != nil {
+		if err := CheckUnprotectedDisks(s.a.Store.View(), owner.GetId(), "delete files on"); err != nil {
+			return nil, err
+		}
+	}
 	return s.describe(s.a.Volumes.DeleteFiles(ctx, v, q.GetPaths()))
 }
 

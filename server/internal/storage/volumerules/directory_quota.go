@@ -12,14 +12,41 @@ import (
 // A directory that grows past its namespace's quota is treated like a shared volume that exceeds its size: it has
 // VolumeState.oversize_mib, its writers are stopped, and new ones wait.
 
-// AboveQuota reports whether a namespace uses more than its storage quota.
+// AboveQuota reports whether a namespace uses more than its storage quota. The temporary copies of backups may exceed it.
 func AboveQuota(s State, namespace string) bool {
 	quota := s.Namespace(namespace).EffectiveQuota().GetStorageMib()
-	return quota > 0 && NamespaceMiB(s, namespace) > quota
+	if quota == 0 {
+		return false
+	}
+	for v := range s.Volumes(namespace) {
+		quota += v.GetState().GetCopyMib()
+	}
+	return NamespaceMiB(s, namespace) > quota
 }
 
-// Exempt lets an adopted directory grow for as long as its namespace stays above its quota, so that an upgrade stops no workload.
-func Exempt(v *berthv1.Volume) { v.State.Handle = map[string]string{storagekind.ExemptHandle: "true"} }
+// Exempt lets a directory grow for as long as its namespace stays above its quota, so that neither an upgrade nor the
+// restore of a cluster snapshot stops a workload.
+func Exempt(v *berthv1.Volume) {
+	if v.State.Handle == nil {
+		v.State.Handle = map[string]string{}
+	}
+	v.State.Handle[storagekind.ExemptHandle] = "true"
+}
+
+// isMeasured reports whether a namespace's usage includes all the data of earlier releases.
+func isMeasured(s State, namespace string) bool {
+	for v := range s.Volumes(namespace) {
+		if v.GetSpec() == nil || isExempt(v.GetState()) && v.GetState().GetChargedMib() == 0 {
+			return false
+		}
+	}
+	for n := range s.Nodes("") {
+		if len(n.GetStoragePools()) > 0 && !HasDirectories(n) {
+			return false
+		}
+	}
+	return true
+}
 
 func isExempt(x *berthv1.VolumeState) bool { return x.GetHandle()[storagekind.ExemptHandle] != "" }
 
@@ -44,8 +71,9 @@ func RecordUsage(s State, v *berthv1.Volume, usedMiB uint64) {
 	exact.State.ChargedMib = usedMiB
 	switch after := After(s, []*berthv1.Volume{exact}); {
 	case !AboveQuota(after, v.GetNamespace()):
-		x.OversizeMib = 0
-		delete(x.GetHandle(), storagekind.ExemptHandle)
+		if x.OversizeMib = 0; isExempt(x) && isMeasured(after, v.GetNamespace()) {
+			delete(x.GetHandle(), storagekind.ExemptHandle)
+		}
 	case isExempt(x) || !writtenByTasks(s, v):
 	case x.GetOversizeMib() > 0 || NamespaceMiB(after, v.GetNamespace()) > NamespaceMiB(s, v.GetNamespace()): // VM disks may grow to their size
 		x.OversizeMib = usedMiB

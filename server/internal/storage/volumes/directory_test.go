@@ -43,6 +43,7 @@ func TestDirectoryIsRestrictedWhenItGrowsPastTheQuota(t *testing.T) {
 		"new directory":        {directory(created), []step{{200, true}, {150, true}, {0, true}, {100, false}, {101, true}}},
 		"charge is rounded up": {directory(created), []step{{99, false}}},
 		"adopted directory":    {directory(adopted()), exempt},
+		"restored snapshot":    {directory(Distrust(created, berthv1.FeatureLevel())), exempt},
 		"adopted sticky disk":  {instance(true), exempt},
 		"made sticky in place": {instance(false, true), []step{{200, true}}},
 		"VM":                   {instance(), []step{{50, false}, {20000, false}}},

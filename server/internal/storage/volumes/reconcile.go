@@ -291,6 +291,9 @@ func Distrust(v *berthv1.Volume, level uint32) *berthv1.Volume {
 	if i := x.GetInstance(); i != nil {
 		i.Discarded = false
 	}
+	if volumerules.IsDirectory(v) && x.GetOversizeMib() == 0 { // the quota may have been raised since
+		volumerules.Exempt(v)
+	}
 	// A VM must not write its image over a disk that has been filled since.
 	x.Blank = x.GetBlank() && level >= volumerules.AccountingLevel
 	x.BlankInDoubt = x.GetBlank()
