@@ -86,6 +86,8 @@ func (l *scheduleLab) expect(t *testing.T, started map[string]int, problems ...s
 			got = append(got, p.Namespace+" "+p.Summary)
 		}
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if !maps.Equal(l.started, started) || !slices.Equal(got, problems) {
 		t.Fatalf("started %v with the problems %q, want %v and %q", l.started, got, started, problems)
 	}
