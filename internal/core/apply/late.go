@@ -26,6 +26,9 @@ func (p *Plan) awaitsInstallation(c *Change, err error) bool {
 func (p *Plan) deferRefused() (found bool) {
 	for _, c := range p.Changes {
 		if p.awaitsJobs(c) || p.awaitsRules(c) {
+			if c.Kind == vmkind.VM.Name && c.Live != nil { // a refusal comes before the server's plan
+				c.Warnings = append(c.Warnings, "the VM may restart: its change can be checked only after the other changes")
+			}
 			c.late, c.refused, found = true, nil, true
 		}
 	}
