@@ -2,6 +2,7 @@ package agenttest
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 
 	"github.com/berthd/berth/agent"
@@ -19,7 +20,9 @@ func UseRawDisks(cfg *agent.Config) {
 		}
 		root := func(context.Context) (string, error) { return c.DataDir, nil }
 		c.Backends["local"] = func(p storage.Pool) storage.Backend {
-			return &local.Backend{Root: root, Subdir: filepath.Join("pools", p.Name, p.NodeID), Log: p.Log}
+			return &local.Backend{Root: root, Subdir: filepath.Join("pools", p.Name, p.NodeID), CheckQcow2: onlyRaw, Log: p.Log}
 		}
 	}
 }
+
+func onlyRaw(string) error { return errors.ErrUnsupported }

@@ -51,8 +51,6 @@ type Image struct {
 	Thick      bool
 	// AllowQcow2 is set if a new image may be stored as qcow2. It says nothing about an existing one.
 	AllowQcow2 bool `json:"-"`
-	// ReadersOnly is set if VMs of this node may have the image open, but none can write to it.
-	ReadersOnly bool `json:"-"`
 	// Handle is the result of Create.
 	Handle map[string]string
 	// Snapshots are those of which the servers have a handle.
@@ -183,6 +181,13 @@ type Qcow2Store interface {
 	HasTag(ctx context.Context, img Image, s Snapshot) (bool, error)
 	// IsQcow2 reports whether an existing image is qcow2.
 	IsQcow2(ctx context.Context, img Image) (bool, error)
+}
+
+// SnapshotLocker is a Qcow2Store whose images several nodes can reach.
+type SnapshotLocker interface {
+	// LockSnapshots keeps other nodes from reading and changing the snapshots of a qcow2 image until unlock is called.
+	// The callers on one node share the lock.
+	LockSnapshots(ctx context.Context, img Image) (unlock func(), err error)
 }
 
 // Overlayer is a Stager whose images can be thin overlays.

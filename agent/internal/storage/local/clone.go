@@ -21,7 +21,7 @@ func (b *Backend) Clone(ctx context.Context, img, source storage.Image, s storag
 		return nil, err
 	case q != nil:
 		return nil, b.cloneQcow2(ctx, dir, img, q, s)
-	case b.createsQcow2(img) && !hasReflinks(ctx, dir): // otherwise a raw clone and its snapshots need no copy
+	case b.createsQcow2(ctx, img) && !hasReflinks(ctx, dir): // otherwise a raw clone and its snapshots need no copy
 		from, usage, err := b.file(ctx, source, s)
 		if err != nil {
 			return nil, err
@@ -40,7 +40,7 @@ func (b *Backend) cloneQcow2(ctx context.Context, dir string, img storage.Image,
 	if s.Name != "" {
 		args = append(args, "-l", "snapshot.name="+s.Tag())
 	}
-	if source.baseFormat != "" && b.createsQcow2(img) {
+	if source.baseFormat != "" && b.createsQcow2(ctx, img) {
 		if err := linkOrCopy(ctx, source.basePath(), filepath.Join(dir, baseFile(source.baseFormat))); err != nil {
 			return err
 		}
@@ -52,8 +52,8 @@ func (b *Backend) cloneQcow2(ctx context.Context, dir string, img storage.Image,
 // convert creates the content of a new image in dir. source are the arguments of qemu-img for content with that usage.
 func (b *Backend) convert(ctx context.Context, dir string, img storage.Image, usage storage.Usage, source ...string) error {
 	format, path := "raw", filepath.Join(dir, DataFile)
-	if b.createsQcow2(img) {
-		format, path = "qcow2", filepath.Join(dir, qcow2File)
+	if b.createsQcow2(ctx, img) {
+		format, path = "qcow2", filepath.Join(dir, Qcow2File)
 	}
 	args := []string{"convert", "-q", "--force-share", "-O", format}
 	if !img.Thick && hasReflinks(ctx, dir) {

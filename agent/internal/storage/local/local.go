@@ -34,10 +34,15 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// DataFile is the name of the raw content in a volume's directory.
-const DataFile = "data.raw"
+const (
+	// DataFile and Qcow2File are the names of the content in a volume's directory.
+	DataFile  = "data.raw"
+	Qcow2File = "data.qcow2"
+	// RawOnlyFile, next to the volumes, keeps new images from being qcow2.
+	RawOnlyFile = ".raw-only"
 
-const labelFile = "name"
+	labelFile = "name"
+)
 
 // Backend is a directory of volumes.
 type Backend struct {
@@ -46,9 +51,9 @@ type Backend struct {
 	Root func(context.Context) (string, error)
 	// Subdir is the directory of the volumes below the root.
 	Subdir string
-	// Qcow2 lets new images be qcow2. QEMU's file locks must reach every process that opens them.
-	Qcow2 bool
-	Log   *slog.Logger
+	// CheckQcow2, unless nil, returns an error if QEMU's file locks below the root do not exclude every other writer.
+	CheckQcow2 func(root string) error
+	Log        *slog.Logger
 }
 
 // New returns the backend of a directory that must exist. The volumes are stored under the names of
@@ -64,7 +69,7 @@ func New(p storage.Pool) (*Backend, error) {
 		}
 		return filepath.EvalSymlinks(path)
 	}
-	return &Backend{Root: root, Subdir: filepath.Join("pools", p.Name, p.NodeID), Qcow2: true, Log: p.Log}, nil
+	return &Backend{Root: root, Subdir: filepath.Join("pools", p.Name, p.NodeID), Log: p.Log}, nil
 }
 
 // Capabilities implements storage.Backend.
@@ -169,7 +174,7 @@ func (b *Backend) discardStages(parent, id string) {
 // Create implements storage.Backend.
 func (b *Backend) Create(ctx context.Context, img storage.Image) (map[string]string, error) {
 	path, err := b.Stage(ctx, img)
-	if err == nil && b.createsQcow2(img) {
+	if err == nil && b.createsQcow2(ctx, img) {
 		return nil, createQcow2(ctx, filepath.Dir(path), img.Bytes, "")
 	}
 	if err == nil {

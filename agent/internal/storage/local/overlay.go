@@ -26,7 +26,7 @@ func (b *Backend) CreateOverlay(ctx context.Context, img storage.Image, base sto
 	}
 	// A qcow2 file can hold any amount of data in addition to its content, and a conversion can inflate a charged image.
 	metadata := img.Bytes/64 + 1<<20
-	if !b.createsQcow2(img) || st.Blocks*512 > img.Bytes+metadata || base.ChargedBytes > 0 && min(st.Size, st.Blocks*512) > base.ChargedBytes {
+	if !b.createsQcow2(ctx, img) || st.Blocks*512 > img.Bytes+metadata || base.ChargedBytes > 0 && min(st.Size, st.Blocks*512) > base.ChargedBytes {
 		return errors.ErrUnsupported
 	}
 	path, err := b.Stage(ctx, img)

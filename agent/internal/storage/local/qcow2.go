@@ -18,8 +18,6 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-const qcow2File = "data.qcow2"
-
 // qcow2 is a qcow2 image as it was when it was inspected.
 type qcow2 struct {
 	img storage.Image
@@ -34,8 +32,27 @@ type qcow2 struct {
 }
 
 // createsQcow2 reports whether a new image is qcow2. The node must be able to export it as a file.
-func (b *Backend) createsQcow2(img storage.Image) bool {
-	return b.Qcow2 && img.AllowQcow2 && os.Geteuid() == 0 && canOpenFUSE() && storage.Need("qemu-img", "qemu-nbd", "qemu-storage-daemon") == nil
+func (b *Backend) createsQcow2(ctx context.Context, img storage.Image) bool {
+	if !img.AllowQcow2 || os.Geteuid() != 0 || !canOpenFUSE() || storage.Need("qemu-img", "qemu-nbd", "qemu-storage-daemon") != nil {
+		return false
+	}
+	parent, err := b.Dir(ctx, storage.Image{})
+	if err != nil || b.checkQcow2(ctx) != nil {
+		return false
+	}
+	_, err = os.Stat(filepath.Join(parent, RawOnlyFile))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+func (b *Backend) checkQcow2(ctx context.Context) error {
+	if b.CheckQcow2 == nil {
+		return nil
+	}
+	root, err := b.Root(ctx)
+	if err != nil {
+		return err
+	}
+	return b.CheckQcow2(root)
 }
 
 func canOpenFUSE() bool {
@@ -49,7 +66,7 @@ func createQcow2(ctx context.Context, dir string, bytes int64, baseFormat string
 	if baseFormat != "" {
 		args = append(args, "-b", baseFile(baseFormat), "-F", baseFormat)
 	}
-	path := filepath.Join(dir, qcow2File)
+	path := filepath.Join(dir, Qcow2File)
 	if err := os.WriteFile(path, nil, 0o600); err != nil { // qemu-img keeps the mode
 		return err
 	}
@@ -63,7 +80,7 @@ func (b *Backend) IsQcow2(ctx context.Context, img storage.Image) (bool, error) 
 	if err != nil {
 		return false, err
 	}
-	if _, err = os.Stat(filepath.Join(dir, qcow2File)); errors.Is(err, fs.ErrNotExist) {
+	if _, err = os.Stat(filepath.Join(dir, Qcow2File)); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	return err == nil, err
@@ -74,6 +91,9 @@ func (b *Backend) inspectQcow2(ctx context.Context, img storage.Image) (q *qcow2
 	if ok, err := b.IsQcow2(ctx, img); !ok {
 		return nil, err
 	}
+	if err := b.checkQcow2(ctx); err != nil {
+		return nil, err
+	}
 	q = &qcow2{img: img}
 	if q.dir, err = b.Dir(ctx, img); err != nil {
 		return nil, err
@@ -81,7 +101,7 @@ func (b *Backend) inspectQcow2(ctx context.Context, img storage.Image) (q *qcow2
 	return q, q.inspect(ctx)
 }
 
-func (q *qcow2) path() string { return filepath.Join(q.dir, qcow2File) }
+func (q *qcow2) path() string { return filepath.Join(q.dir, Qcow2File) }
 
 func (q *qcow2) basePath() string { return filepath.Join(q.dir, baseFile(q.baseFormat)) }
 
@@ -120,11 +140,12 @@ func (q *qcow2) inspect(ctx context.Context) error {
 }
 
 // options returns QEMU's options for the image. They name the whole backing chain, which overrides the paths in the
-// headers. Without locking, they open the image even if a VM has it.
-func (q *qcow2) options(locking bool) map[string]any {
+// headers. Unless they are exclusive, they open the image for reading, also while it is being changed. Such a reader still
+// holds a lock, so its reads fail if the node loses its locks on a network filesystem.
+func (q *qcow2) options(exclusive bool) map[string]any {
 	file := map[string]any{"driver": "file", "filename": q.path()}
-	if !locking {
-		file["locking"] = "off"
+	if !exclusive {
+		file["read-only"], file["force-share"] = true, true
 	}
 	options := map[string]any{"driver": "qcow2", "file": file, "backing": nil}
 	if q.baseFormat == "" {
@@ -141,15 +162,15 @@ func (q *qcow2) options(locking bool) map[string]any {
 }
 
 // operand returns the options as an argument of QEMU's tools.
-func (q *qcow2) operand(locking bool) string {
-	text, _ := json.Marshal(q.options(locking)) // only plain values
+func (q *qcow2) operand(exclusive bool) string {
+	text, _ := json.Marshal(q.options(exclusive)) // only plain values
 	return "json:" + string(text)
 }
 
 // edit runs qemu-img with the image between command and rest, and inspects the result. QEMU's file lock makes it fail
-// while a VM can write to the image. A reader's clusters stay as they are, so its lock is ignored.
+// while a VM can write to the image. A reader's clusters stay as they are, so it does not exclude the change.
 func (q *qcow2) edit(ctx context.Context, command []string, rest ...string) error {
-	_, err := storage.Run(ctx, "qemu-img", append(append(command, q.operand(!q.img.ReadersOnly)), rest...)...)
+	_, err := storage.Run(ctx, "qemu-img", append(append(command, q.operand(true)), rest...)...)
 	if storage.ExitCode(err) > 0 {
 		return problem.New(problem.Unavailable, "", "cannot change volume %s: %w", q.img.Label, err).WithRemedy("if its VM is starting or stopping, try again")
 	} else if err != nil {

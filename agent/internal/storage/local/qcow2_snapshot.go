@@ -94,7 +94,7 @@ func snapshotServer(use storage.Use) storage.Daemon {
 // because the clusters of a snapshot never change.
 func (q *qcow2) attach(ctx context.Context, use storage.Use) (storage.Device, error) {
 	if use.Snapshot.Name == "" {
-		return storage.Device{Blockdev: q.options(true)}, nil
+		return storage.Device{Blockdev: q.options(!use.ReadOnly)}, nil
 	}
 	usage, err := q.usageForRead(use.Snapshot)
 	if err == nil {

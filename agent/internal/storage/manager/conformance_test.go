@@ -5,9 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/storagetest"
 	"github.com/berthd/berth/internal/testkit/cephtest"
 	"github.com/berthd/berth/internal/testkit/suite"
@@ -63,7 +65,42 @@ func markedDir(t *testing.T) string {
 
 func TestMounted(t *testing.T) {
 	suite.Full(t)
+	storagetest.Run(t, storagetest.Pool{Access: filesystemPool("mounted", markedDir(t)), Snapshots: true, Lists: true, Fences: true, Qcow2: true}, suite.Full)
+}
+
+func TestMountedRaw(t *testing.T) {
+	suite.Full(t)
 	storagetest.Run(t, storagetest.Pool{Access: filesystemPool("mounted", markedDir(t)), Snapshots: true, Lists: true, Fences: true}, suite.Full)
+}
+
+// A node whose mount lacks the locks for qcow2 refuses such disks, and the other nodes then create raw ones.
+func TestPoolWithUnequalMounts(t *testing.T) {
+	servers, dir, overlay := &storagetest.Servers{Qcow2: true}, markedDir(t), t.TempDir()
+	node := storagetest.NewNode(t, servers, nil)
+	create := func() (v *berthv1.VolumeAccess, content string) {
+		v = servers.Volume(filesystemPool("mounted", dir), &berthv1.VolumeSpec{SizeMib: 16, Content: "disk"})
+		node.Do(berthv1.VolumeOrder_create, v, "")
+		files, _ := filepath.Glob(filepath.Join(dir, "_pools/shared", v.Volume.State.Id, "data.*"))
+		return v, filepath.Base(strings.Join(files, " "))
+	}
+	v, content := create()
+	if content != "data.qcow2" {
+		t.Skipf("the temporary directory's filesystem gets %s", content)
+	}
+
+	// An overlay filesystem stands in for NFS 3.
+	if err := syscall.Mount("overlay", overlay, "overlay", 0, "lowerdir="+t.TempDir()+",upperdir="+dir+",workdir="+t.TempDir()); err != nil {
+		t.Skipf("needs overlayfs: %v", err)
+	}
+	t.Cleanup(func() { _ = storage.DetachMounts(overlay) })
+	other := storagetest.NewNode(t, servers, nil)
+	v.Pool = filesystemPool("mounted", overlay)
+	other.Do(berthv1.VolumeOrder_probe, v, "")
+	_, err := other.Open(t.Context(), storagetest.Claim("a", v))
+	wantError(t, err, problem.Unsupported, "without the file locks")
+	if _, content := create(); content != "data.raw" {
+		t.Errorf("a new disk is %s", content)
+	}
 }
 
 func wantError(t *testing.T, err error, kind problem.Kind, text string) {

@@ -226,7 +226,7 @@ func (m *Manager) cloneInPool(ctx context.Context, cloner storage.Cloner, v, sou
 		}
 		return m.do(ctx, source.snapshotLock(), func() error {
 			if s.Name != "" {
-				return do(ctx)
+				return source.withLockedSnapshots(ctx, func() error { return do(ctx) })
 			}
 			return m.quiesced(ctx, source, do)
 		})

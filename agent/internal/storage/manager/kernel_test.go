@@ -37,8 +37,9 @@ func TestGuestPool(t *testing.T) {
 	if protojson.Unmarshal([]byte(os.Getenv(guestPoolEnv)), access) != nil {
 		t.Skip("runs in the guests of the kernel tests")
 	}
-	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true}, suite.Full)
-	if fs := access.GetSpec().GetFilesystem(); fs != nil {
+	fs := access.GetSpec().GetFilesystem()
+	storagetest.Run(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Fences: true, Qcow2: fs != nil}, suite.Full)
+	if fs != nil {
 		storagetest.RunShared(t, storagetest.Pool{Access: access, Snapshots: true, Lists: true, Quotas: fs.GetType() == "cephfs"}, suite.Full)
 	}
 }
@@ -85,12 +86,15 @@ func TestKernelCephFS(t *testing.T) {
 	}
 	access := filesystemPool("cephfs", ceph.Monitor+":/", "ms_mode=prefer-crc", "noshare")
 	access.Credentials = map[string]string{"user": "files", "key": key}
-	inGuest(t, access, sharedCases+"|Writers|Quota|Copies", append(cephCrypto, "ceph")...)
+	inGuest(t, access, sharedCases+qcow2Cases+"|Writers|Quota|Copies", append(cephCrypto, "ceph")...)
 }
 
 // sharedCases are the cases for a network filesystem. The nodes of a fence run in one guest, so each
 // pool has the option that gives every mount its own caches.
 const sharedCases = "Filesystem|Snapshots|Fence"
+
+// qcow2Cases are the further cases for a network filesystem whose locks allow that format.
+const qcow2Cases = "|Qcow2Nodes|Qcow2Fence"
 
 // treeOf returns the root of the tree in which a program is installed or unpacked, and a setting for
 // the libraries there.
@@ -142,7 +146,7 @@ func TestKernelNFS(t *testing.T) {
 		"env", libraries, "ganesha.nfsd", "-F", "-f", "/run/ganesha.conf", "-L", "/run/ganesha.log", "-p", "/run/ganesha.pid")
 	source, modules := netnstest.Address+":/export", []string{"nfsv3", "nfsv4"}
 	t.Run("4.1", func(t *testing.T) {
-		inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases+"|Writers|Copies|Excess", modules...)
+		inGuest(t, filesystemPool("nfs", source, "nosharecache"), sharedCases+qcow2Cases+"|Writers|Copies|Excess", modules...)
 	})
 	t.Run("3", func(t *testing.T) {
 		inGuest(t, filesystemPool("nfs", source, "nosharecache", "vers=3", "port=2049", "mountport=20048", "mountproto=tcp"), sharedCases, modules...)

@@ -73,7 +73,7 @@ func (m *Manager) revert(ctx context.Context, v *volume, backend storage.Snapsho
 	if err := m.needDetached(ctx, v); err != nil {
 		return err
 	}
-	return backend.Revert(ctx, v.image, s)
+	return v.withLockedSnapshots(ctx, func() error { return backend.Revert(ctx, v.image, s) })
 }
 
 // revertByCopy is revert for a pool that can only read its snapshots. It is not atomic, so the caller must repeat

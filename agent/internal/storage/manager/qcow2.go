@@ -10,7 +10,7 @@ import (
 )
 
 // A qcow2 image holds its size and snapshots, so the QEMU that writes to it changes them (see storage.Qcow2Store). The
-// callers of the methods in this file hold the volume's lock, except for excludeEdits.
+// callers of the methods in this file hold the volume's lock, except for excludeEdits and those that lock snapshots.
 
 // isQcow2 reports whether a volume's pool stores it as qcow2.
 func (v *volume) isQcow2(ctx context.Context) (bool, error) {
@@ -20,47 +20,62 @@ func (v *volume) isQcow2(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// editThroughVM calls edit for the VM that writes to a qcow2 volume, if there is one. It returns the image with which
-// the backend completes the change.
-func (m *Manager) editThroughVM(v *volume, edit func(drivers.Qcow2User, userVM) error) (storage.Image, error) {
-	img := v.image
-	a, err := m.load(v.key)
+// lockSnapshots keeps other nodes from reading and changing the snapshots of a qcow2 volume until unlock is called.
+func (v *volume) lockSnapshots(ctx context.Context) (unlock func(), err error) {
+	locker, ok := v.backend.(storage.SnapshotLocker)
+	if !ok {
+		return func() {}, nil
+	}
+	if qcow2, err := v.isQcow2(ctx); !qcow2 {
+		return func() {}, err
+	}
+	return locker.LockSnapshots(ctx, v.image)
+}
+
+// withLockedSnapshots calls f with the lock of lockSnapshots.
+func (v *volume) withLockedSnapshots(ctx context.Context, f func() error) error {
+	unlock, err := v.lockSnapshots(ctx)
 	if err != nil {
-		return img, err
+		return err
 	}
-	if a == nil {
-		readers, err := m.load(v.key + readOnlySuffix)
-		img.ReadersOnly = readers != nil
-		return img, err
+	defer unlock()
+	return f()
+}
+
+// editThroughVM calls edit for the VM that writes to a qcow2 volume, if there is one. The backend completes the change.
+func (m *Manager) editThroughVM(v *volume, edit func(drivers.Qcow2User, userVM) error) error {
+	a, err := m.load(v.key)
+	if err != nil || a == nil || !a.Ready {
+		return err
 	}
-	if a.Ready {
-		_, err = m.eachVM(a, func(vm userVM) error {
-			if d, ok := vm.VolumeUser.(drivers.Qcow2User); ok {
-				return edit(d, vm)
-			}
-			return nil
-		})
-	}
-	return img, err
+	_, err = m.eachVM(a, func(vm userVM) error {
+		if d, ok := vm.VolumeUser.(drivers.Qcow2User); ok {
+			return edit(d, vm)
+		}
+		return nil
+	})
+	return err
 }
 
 func (m *Manager) growQcow2(ctx context.Context, v *volume) error {
-	img, err := m.editThroughVM(v, func(_ drivers.Qcow2User, vm userVM) error {
+	err := m.editThroughVM(v, func(_ drivers.Qcow2User, vm userVM) error {
 		vm.disk.SizeMiB = uint64(v.bytes() >> 20)
 		return vm.UpdateVolume(ctx, vm.ID, vm.disk)
 	})
 	if err != nil {
 		return err
 	}
-	return v.backend.Grow(ctx, img)
+	return v.backend.Grow(ctx, v.image)
 }
 
 func (m *Manager) snapshotQcow2(ctx context.Context, v *volume, backend storage.Snapshotter, s storage.Snapshot) error {
-	img, err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error { return d.SnapshotVolume(ctx, vm.ID, vm.disk, s.Tag()) })
-	if err == nil {
-		_, err = backend.Snapshot(ctx, img, s.Name)
-	}
-	return err
+	return v.withLockedSnapshots(ctx, func() error {
+		err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error { return d.SnapshotVolume(ctx, vm.ID, vm.disk, s.Tag()) })
+		if err == nil {
+			_, err = backend.Snapshot(ctx, v.image, s.Name)
+		}
+		return err
+	})
 }
 
 // deleteSnapshot deletes a snapshot of a volume in any format.
@@ -80,13 +95,15 @@ func (m *Manager) deleteSnapshot(ctx context.Context, v *volume, backend storage
 	} else if reader != nil && reader.Use.Snapshot.Name == s.Name {
 		return problem.New(problem.Unavailable, "", "an export or a copy is reading the snapshot of volume %s", v.image.Label).WithRemedy("wait until it has finished")
 	}
-	img, err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error {
-		return d.DeleteVolumeSnapshot(ctx, vm.ID, vm.disk, s.Tag())
+	return v.withLockedSnapshots(ctx, func() error {
+		err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error {
+			return d.DeleteVolumeSnapshot(ctx, vm.ID, vm.disk, s.Tag())
+		})
+		if err != nil {
+			return err
+		}
+		return backend.DeleteSnapshot(ctx, v.image, s)
 	})
-	if err != nil {
-		return err
-	}
-	return backend.DeleteSnapshot(ctx, img, s)
 }
 
 // excludeEdits keeps the snapshots of a qcow2 volume from changing until resume is first called.

@@ -77,6 +77,11 @@ func (m *Manager) read(ctx context.Context, v *volume, s storage.Snapshot, f fun
 // withSnapshot calls f with the volume's read lock, and with s or, if that is the current content, a temporary snapshot.
 func (m *Manager) withSnapshot(ctx context.Context, v *volume, backend storage.Snapshotter, s storage.Snapshot, f func(storage.Snapshot) error) error {
 	return m.do(ctx, v.readLock(), func() error {
+		unlock, err := v.lockSnapshots(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
 		if err := m.detachInterrupted(ctx, v.readLock()); err != nil { // it may use the temporary snapshot
 			return err
 		}

@@ -83,6 +83,13 @@ func (m *Manager) serveMembers(ctx context.Context, order *berthv1.VolumeOrder, 
 		}
 		return m.snapshotVM(ctx, order, members)
 	}
+	for _, x := range members {
+		inner := run
+		run = func() (result *berthv1.VolumeResult, err error) {
+			err = x.withLockedSnapshots(ctx, func() (err error) { result, err = inner(); return err })
+			return result, err
+		}
+	}
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
 		inner := run

@@ -2,9 +2,12 @@ package sharedfs
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -41,7 +44,13 @@ func keep(dir string, holder lease.Holder) error {
 	if err != nil {
 		return err
 	}
-	data, gate := filepath.Join(dir, boundDir, local.DataFile), filepath.Join(dir, gateLink)
+	bound, gate := filepath.Join(dir, boundDir), filepath.Join(dir, gateLink)
+	data := filepath.Join(bound, local.Qcow2File)
+	if _, err := os.Stat(data); errors.Is(err, fs.ErrNotExist) {
+		data = filepath.Join(bound, local.DataFile)
+	} else if err != nil {
+		return err
+	}
 	var mu sync.Mutex
 	var state unix.Signal
 	enter := func(s unix.Signal) {
@@ -52,7 +61,7 @@ func keep(dir string, holder lease.Holder) error {
 		} else {
 			_ = os.Remove(gate)
 		}
-		signal(data, s)
+		signal(bound, s)
 	}
 	enter(unix.SIGCONT)
 	go func() {
@@ -70,20 +79,22 @@ func keep(dir string, holder lease.Holder) error {
 		time.Sleep(holder.Term / 20)
 		mu.Lock()
 		if state != unix.SIGCONT {
-			signal(data, state)
+			signal(bound, state)
 		}
 		mu.Unlock()
 	}
 }
 
-func signal(path string, s unix.Signal) {
-	for _, pid := range users(path) {
+func signal(dir string, s unix.Signal) {
+	for _, pid := range users(dir) {
 		_ = unix.Kill(pid, s)
 	}
 }
 
-// users returns the QEMU processes that have a file open. It does not access the file, which may hang.
-func users(path string) (pids []int) {
+// users returns the QEMU processes that have the content in a volume's directory open. It does not access the
+// filesystem, which may hang.
+func users(dir string) (pids []int) {
+	content := []string{filepath.Join(dir, local.DataFile), filepath.Join(dir, local.Qcow2File)}
 	processes, _ := os.ReadDir("/proc")
 	for _, p := range processes {
 		pid, err := strconv.Atoi(p.Name())
@@ -95,7 +106,7 @@ func users(path string) (pids []int) {
 		}
 		fds, _ := os.ReadDir("/proc/" + p.Name() + "/fd")
 		for _, fd := range fds {
-			if target, _ := os.Readlink("/proc/" + p.Name() + "/fd/" + fd.Name()); strings.TrimSuffix(target, " (deleted)") == path {
+			if target, _ := os.Readlink("/proc/" + p.Name() + "/fd/" + fd.Name()); slices.Contains(content, strings.TrimSuffix(target, " (deleted)")) {
 				pids = append(pids, pid)
 				break
 			}

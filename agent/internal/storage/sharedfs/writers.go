@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/agent/internal/storage/local"
 	"github.com/berthd/berth/drivers/lease"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -49,11 +48,15 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 	if err != nil {
 		return storage.Device{}, err
 	}
+	dir, err := b.Dir(ctx, img)
+	if err != nil {
+		return storage.Device{}, err
+	}
 	bound := filepath.Join(use.Dir, boundDir)
 	if err := os.MkdirAll(bound, 0o700); err != nil {
 		return storage.Device{}, err
 	}
-	if err := unix.Mount(filepath.Dir(device.Path), bound, "", unix.MS_BIND, ""); err != nil {
+	if err := unix.Mount(dir, bound, "", unix.MS_BIND, ""); err != nil {
 		return storage.Device{}, fmt.Errorf("binding the volume's directory: %w", err)
 	}
 	// The node's own lease comes first, so of two contenders at least one sees the other.
@@ -75,7 +78,12 @@ func (b *Backend) Attach(ctx context.Context, img storage.Image, use storage.Use
 			return storage.Device{}, err
 		}
 	}
-	return storage.Device{Blockdev: map[string]any{"driver": "file", "filename": gate}}, nil
+	file := map[string]any{"driver": "file", "filename": gate}
+	if device.Blockdev == nil { // raw
+		return storage.Device{Blockdev: file}, nil
+	}
+	device.Blockdev["file"] = file
+	return device, nil
 }
 
 // takeOwn takes this node's lease. It does not wait for a contender, which never writes to the volume. A
@@ -125,12 +133,12 @@ func (b *Backend) contender(term time.Duration) lease.Holder {
 }
 
 // Detach implements storage.Backend.
-func (b *Backend) Detach(ctx context.Context, _ storage.Image, use storage.Use) error {
+func (b *Backend) Detach(ctx context.Context, img storage.Image, use storage.Use) error {
 	bound := filepath.Join(use.Dir, boundDir)
 	if storage.MountAt(bound) == nil {
-		return nil
+		return b.Backend.Detach(ctx, img, use)
 	}
-	if pids := users(filepath.Join(bound, local.DataFile)); len(pids) > 0 {
+	if pids := users(bound); len(pids) > 0 {
 		return fmt.Errorf("process %d still has the volume open", pids[0])
 	}
 	if err := keeperOf(use).Stop(ctx, 0); err != nil {
@@ -152,7 +160,7 @@ func (b *Backend) Check(_ context.Context, _ storage.Image, use storage.Use, _ [
 	}
 	if keeper := keeperOf(use); keeper.Started() && !keeper.Running() {
 		_ = os.Remove(filepath.Join(use.Dir, gateLink))
-		signal(filepath.Join(use.Dir, boundDir, local.DataFile), unix.SIGKILL)
+		signal(filepath.Join(use.Dir, boundDir), unix.SIGKILL)
 		return fmt.Errorf("%w: the process that renews the lease has exited", storage.ErrLost)
 	}
 	return nil

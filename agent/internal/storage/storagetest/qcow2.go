@@ -2,6 +2,7 @@ package storagetest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -18,11 +19,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The cases in this file need a pool of the type local.
+// Most cases in this file need a pool of the type local or mounted.
 
 // files returns the files in the pool whose paths contain a text.
 func (f *fixture) files(text string) (paths []string) {
-	must(f.t, filepath.WalkDir(f.Access.GetSpec().GetLocal().GetPath(), func(path string, e fs.DirEntry, err error) error {
+	root := cmp.Or(f.Access.GetSpec().GetLocal().GetPath(), filepath.Join(f.Access.GetSpec().GetFilesystem().GetSource(), "_pools"))
+	must(f.t, filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() && strings.Contains(path, text) {
 			paths = append(paths, path)
 		}
@@ -203,7 +205,7 @@ func testQcow2Charges(t *testing.T, f *fixture) {
 	// An image file that is larger than the volume is not kept.
 	path := filepath.Join(t.TempDir(), "padded")
 	must(t, os.WriteFile(path, random(4<<20), 0o600))
-	backend, err := local.New(storage.Pool{Name: "padded", Spec: f.Access.GetSpec()})
+	backend, err := local.New(storage.Pool{Name: "padded", Spec: &berthv1.StoragePool{Local: &berthv1.LocalPool{Path: t.TempDir()}}})
 	must(t, err)
 	err = backend.CreateOverlay(t.Context(), storage.Image{ID: "v", Stage: "s", Bytes: 1 << 20, AllowQcow2: true}, storage.Base{Path: path, Format: "qcow2"})
 	if !errors.Is(err, errors.ErrUnsupported) {

@@ -74,6 +74,8 @@ func Run(t *testing.T, p Pool, slow func(testing.TB)) {
 		{"Qcow2Overlay", testQcow2Overlay, true, !p.Qcow2},
 		{"Qcow2Upload", testQcow2Upload, true, !p.Qcow2},
 		{"Qcow2InUse", testQcow2InUse, true, !p.Qcow2},
+		{"Qcow2Nodes", testQcow2Nodes, true, !p.Qcow2 || !p.Fences},
+		{"Qcow2Fence", testQcow2Fence, false, !p.Qcow2 || !p.Fences},
 		{"Qcow2Conversion", testQcow2Conversion, false, !p.Qcow2},
 		{"Qcow2Charges", testQcow2Charges, false, !p.Qcow2},
 		{"Qcow2Sparse", testQcow2Sparse, false, !p.Qcow2},

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"testing"
+	"time"
 
 	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/storage/csidir"
@@ -30,5 +31,28 @@ func TestCSINodeOutlivesItsWriter(t *testing.T) {
 	access, err := f.OpenVolume(t.Context(), &berthv1.OpenVolumeRequest{NodeId: "n2", AllocId: f.next, Name: "data"})
 	if x := access.GetVolume().GetState(); err != nil || x.GetHandle()[csidir.NodeKey] != "i-1" || len(x.GetWriters()) != 1 {
 		t.Errorf("the successor gets %v: %v", x, err)
+	}
+}
+
+// An agent of the last release would report a qcow2 disk in a shared pool as missing.
+func TestSharedQcow2WaitsForAllAgents(t *testing.T) {
+	for _, c := range []struct {
+		spec  *berthv1.StoragePool
+		level uint32
+		want  bool
+	}{
+		{&berthv1.StoragePool{Filesystem: &berthv1.FilesystemPool{Type: "nfs"}}, 4, false},
+		{&berthv1.StoragePool{Filesystem: &berthv1.FilesystemPool{Type: "nfs"}}, 5, true},
+		{&berthv1.StoragePool{Local: &berthv1.LocalPool{Path: "/disks"}}, 4, true},
+	} {
+		store := state.New()
+		store.Update(1, time.Now(), func(tx *state.Tx) {
+			tx.SetFeatureLevel(5)
+			tx.PutResource(&berthv1.Resource{Kind: storagekind.StoragePool.Name, Name: "disks", Spec: resource.Encode(c.spec)})
+			tx.PutNode(&berthv1.Node{Id: "n", FeatureLevel: c.level, StoragePools: []*berthv1.NodePool{{Name: "local"}}})
+		})
+		if got := allowsQcow2(store.View(), &berthv1.Volume{State: &berthv1.VolumeState{Pool: "disks", SizeMib: 1024}}); got != c.want {
+			t.Errorf("%v with an agent of level %d: got %t", c.spec, c.level, got)
+		}
 	}
 }

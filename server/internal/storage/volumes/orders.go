@@ -243,12 +243,26 @@ func (m *Manager) cephAccess(view *state.View, name string, spec *berthv1.Storag
 	return access, err
 }
 
+// allowsQcow2 reports whether a node may store a volume as qcow2. Every agent that may open it must know that format.
+func allowsQcow2(view *state.View, v *berthv1.Volume) bool {
+	if view.FeatureLevel() < qcow2Level || v.GetState().GetSizeMib() <= berthv1.StateVolumeMiB { // the usual state volumes gain nothing
+		return false
+	}
+	if volumerules.PoolNamed(view, v.GetState().GetPool()).Spec.GetFilesystem() != nil {
+		for n := range view.Nodes("") {
+			if len(n.GetStoragePools()) > 0 && n.AgentFeatureLevel() < qcow2Level { // it may not have reported a new pool yet
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // access returns what a node needs to use a volume.
 func (m *Manager) access(view *state.View, v *berthv1.Volume) (_ *berthv1.VolumeAccess, err error) {
 	access := &berthv1.VolumeAccess{Volume: copyOf(volumerules.Public(v), nil)}
 	access.Volume.Name = volumerules.Name(v)
-	// The size excludes the usual state volumes, which gain nothing from qcow2.
-	access.AllowQcow2 = view.FeatureLevel() >= qcow2Level && v.GetState().GetSizeMib() > berthv1.StateVolumeMiB
+	access.AllowQcow2 = allowsQcow2(view, v)
 	if v.GetStatus() == berthv1.Volume_creating && v.GetSpec().GetImage() != "" && access.GetAllowQcow2() {
 		if image := view.ResolveImage(v.GetNamespace(), v.GetSpec().GetImage()); image.GetNamespace() != "" && len(v.GetState().GetHandle()) == 0 {
 			access.Volume.State.Handle = map[string]string{storagekind.BaseHandle: storagekind.FormatBase(image.GetDigest(), image.GetSize())}
