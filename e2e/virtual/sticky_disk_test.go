@@ -129,25 +129,6 @@ func TestWaitForALostDiskIsExplained(t *testing.T) {
 	})
 }
 
-func TestDiskOfAStoppedJobIsBilled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		history := newHistoryLab(t, 1, 1)
-		l := stickyLab{history.cluster}
-		defer l.close()
-		j := stickyJob()
-		j.Groups[0].DiskMib = 1 // its grant is billed too
-		l.register(j)
-		l.want(time.Minute, berthv1.Alloc_running)
-		l.must(nil, os.WriteFile(filepath.Join(l.data(), "big"), make([]byte, 7<<20), 0o600))
-		l.must(call(l.cluster, stopJob, &berthv1.StopJobRequest{Job: "db"}))
-		l.want(15*time.Minute, berthv1.Alloc_complete)
-		report, err := history.client(l.leader()).GetUsageReport(t.Context(), &berthv1.GetUsageReportRequest{})
-		if minutes := report.GetTotal().GetStorageGibHours() * 60 * 1024 / 8; err != nil || minutes < 12 || minutes > 16 {
-			t.Errorf("8 MiB are billed for %.1f minutes: %v, %v", minutes, report, err)
-		}
-	})
-}
-
 func TestFollowerForwardsTheCallsForInstanceVolumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := stickyLab{newCluster(t, 3, 1)}

@@ -45,8 +45,6 @@ type account struct {
 	amount
 	// vm is the VM whose creator is charged for a volume.
 	vm string
-	// job is the job whose user is charged for an instance's volume.
-	job string
 	// created is a volume's create_revision.
 	created uint64
 	dirty   bool
@@ -149,9 +147,9 @@ func (l *ledger) changeItem(before, after proto.Message) {
 				l.open(o) // another user may be charged now
 			}
 		case *berthv1.Volume:
-			if size := volumerules.Footprint(m); size > 0 {
+			if size := volumerules.Footprint(m); size > 0 && volumerules.InstanceOf(m) == nil { // an instance is charged by its grant
 				a := l.open(object{m.GetNamespace(), KindVolume, m.GetName()})
-				a.created, a.job = m.GetCreateRevision(), volumerules.InstanceOf(m).GetJob()
+				a.created = m.GetCreateRevision()
 				if a.add(amount{storageMiB: int64(size)}, sign); !volumerules.Deleted(m) {
 					a.vm = m.GetState().GetVm()
 				}
@@ -232,9 +230,6 @@ func (l *ledger) holding(s tables, a *account) *berthv1.Holdings_Holding {
 		user, h.Created = l.submitter(s, job), job.GetCreateRevision()
 	case KindVolume:
 		user, h.Created = s.Resource(vmkind.VM.Ref(a.namespace, a.vm)).GetCreatedBy(), a.created
-		if a.job != "" {
-			user = l.submitter(s, s.Job(a.namespace, a.job))
-		}
 	default:
 		user = s.Resource(&berthv1.ResourceRef{Kind: a.kind, Namespace: a.namespace, Name: a.name}).GetCreatedBy()
 	}
