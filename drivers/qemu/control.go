@@ -87,7 +87,7 @@ func (t *task) pause(ctx context.Context) error {
 
 // resume starts the vCPUs, restoring a suspended VM first.
 func (t *task) resume(ctx context.Context) error {
-	r, err := t.update(func(r *record) { r.Paused, r.Why = false, "" })
+	r, err := t.update(func(r *record) { r.Paused, r.Inactive, r.Why = false, false, "" })
 	if err != nil {
 		return err
 	}

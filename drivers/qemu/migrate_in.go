@@ -128,7 +128,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	}
 	r := &record{
 		Version: handleVersion, Phase: phaseReceiving, Boot: hostproc.BootID(), Started: time.Now(), Machine: m, Config: c, Hardware: desc.Hardware,
-		Ready: desc.Ready, From: desc.Task, Paused: desc.Paused, Why: desc.Why,
+		Ready: desc.Ready, From: desc.Task, Paused: desc.Paused, Why: desc.Why, Inactive: desc.Paused && usesSharedDisks(t, desc.Machine),
 	}
 	process, err := d.launch(ctx, t, c, r, &incoming{})
 	if err != nil {
@@ -152,9 +152,13 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description
 	return vm.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(desc.Machine), AllFiles: true}, disks, desc)
 }
 
+func usesSharedDisks(t *drivers.Task, m *machine.Machine) bool {
+	return storageNameOf(t) != "" || hasSharedVolume(m)
+}
+
 // listen makes QEMU accept the VM's disks and memory.
 func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer, disks []migration.Disk, desc *description) (*migration.Offer, error) {
-	paused, shared := desc.Paused, storageNameOf(t.spec) != "" || hasSharedVolume(desc.Machine)
+	paused, shared := desc.Paused, usesSharedDisks(t.spec, desc.Machine)
 	// With post-copy, QEMU activates the disks as soon as it has the device state, even if another
 	// host still owns them.
 	o.PostCopy = !paused && !shared && t.config.GetMigration().GetPostCopy() != nil

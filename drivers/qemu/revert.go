@@ -105,7 +105,7 @@ func (t *task) resumeFrom(ctx context.Context, e *snapshot.Entry, disks []snapsh
 	if err := restart(&savedMemory{Entry: *e}); err != nil {
 		return err
 	}
-	r, err := t.update(func(r *record) { r.Paused = false }) // after a crash, the supervisor starts the vCPUs
+	r, err := t.update(func(r *record) { r.Paused, r.Inactive = false, false }) // after a crash, the supervisor starts the vCPUs
 	if err != nil {
 		return err
 	}
@@ -249,7 +249,7 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, event str
 
 // resetForLaunch clears what a record holds about a QEMU that has exited.
 func (r *record) resetForLaunch(paused bool) {
-	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, hostproc.BootID(), nil, nil, paused, ""
+	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Inactive, r.Why = phaseStarting, hostproc.BootID(), nil, nil, paused, false, ""
 }
 
 // replaceDisks applies the pending restore to a VM whose QEMU has exited, and updates r for the

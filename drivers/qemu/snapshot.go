@@ -100,7 +100,7 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, req *drivers.
 		return nil, err
 	}
 	disks, err := snapshotDisks(r.Machine)
-	if err != nil {
+	if err := cmp.Or(err, r.checkActive()); err != nil {
 		return nil, err
 	}
 	e := &snapshot.Entry{Snapshot: drivers.Snapshot{
@@ -207,6 +207,13 @@ func (d *Driver) DeleteSnapshot(ctx context.Context, id string, name string) err
 	defer done()
 	index, e, err := t.committedSnapshot(name)
 	if err != nil {
+		return err
+	}
+	r, err := t.started()
+	if err != nil {
+		return err
+	}
+	if err := r.checkActive(); err != nil {
 		return err
 	}
 	e.Committed = false

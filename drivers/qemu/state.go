@@ -69,6 +69,8 @@ type record struct {
 	// Paused means that the vCPUs should be stopped. Why is the human-readable reason.
 	Paused bool   `json:"paused,omitempty"`
 	Why    string `json:"why,omitempty"`
+	// Inactive means that the VM arrived paused, and that QEMU takes over its shared disks only when it resumes.
+	Inactive bool `json:"inactive,omitempty"`
 	// Resuming means that QEMU was launched for snapshot.Index.Resume, which has yet to be cleared.
 	Resuming bool `json:"resuming,omitempty"`
 	// Killed means that the driver is killing QEMU.

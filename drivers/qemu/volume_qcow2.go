@@ -59,6 +59,9 @@ func (d *Driver) editImage(ctx context.Context, id string, v *drivers.Volume, ed
 // imagesAreIdle reports whether no block job keeps QEMU from changing its images. QEMU would abort if it wrote to one
 // after it has sent the VM's memory, and before the supervisor has resumed the VM.
 func imagesAreIdle(ctx context.Context, mon *qmp.Monitor, r *record) (bool, error) {
+	if err := r.checkActive(); err != nil {
+		return false, err
+	}
 	status, err := mon.Status(ctx)
 	if err != nil {
 		return false, err
@@ -71,6 +74,14 @@ func imagesAreIdle(ctx context.Context, mon *qmp.Monitor, r *record) (bool, erro
 	}
 	jobs, err := query.Jobs(ctx, mon, "")
 	return !slices.ContainsFunc(jobs, func(j query.Job) bool { return !j.Concluded() }), err
+}
+
+// checkActive returns an error if QEMU has not taken over the VM's disks. It would abort if it wrote a snapshot to one.
+func (r *record) checkActive() error {
+	if r.Inactive && r.Paused && r.Phase == phaseRunning {
+		return problem.New(problem.Conflict, "", "the VM has been paused since it migrated, so its snapshots cannot change").WithRemedy("resume it first")
+	}
+	return nil
 }
 
 func imageOf(v *machine.AttachedVolume) snapshot.Disk {
