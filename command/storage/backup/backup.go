@@ -181,6 +181,17 @@ func verifyVolumeBackup(ctx context.Context, a *cli.App, c *client.Client, ref *
 	})
 }
 
+// confirmInstanceRestore asks before a backup replaces an instance's volume. It refuses to choose the volume's latest
+// backup if the VM has a newer one, which has no ID in the volume's record.
+func confirmInstanceRestore(a *cli.App, v *berthv1.Volume, ref *berthv1.VolumeRef) error {
+	i, last := v.GetState().GetInstance(), v.GetState().GetLastBackup()
+	if last != nil && last.GetId() == "" && ref.GetItem() == "" {
+		return problem.New(problem.Conflict, "", "the newest backup of volume %s is part of a backup of its VM", v.GetName()).
+			WithRemedy("use berth backup restore %s, or choose an older backup of the volume with -id", i.GetJob())
+	}
+	return a.Confirm("Restart instance %d of %s.%s with the backup, and move its current disks to the recycle bin?", i.GetIndex(), i.GetJob(), i.GetGroup())
+}
+
 func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berthv1.VolumeRef, q *berthv1.CreateVolumeRequest, encryptionGiven bool) error {
 	listed, err := c.Volumes.ListVolumeBackups(ctx, &berthv1.VolumeRef{Name: ref.GetName(), Target: ref.GetTarget()})
 	if err != nil {
@@ -203,7 +214,7 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 	i := original.GetState().GetInstance()
 	inPlace := i != nil && q.GetName() == ref.GetName()
 	if inPlace {
-		if err := a.Confirm("Restart instance %d of %s.%s with the backup, and move its current disks to the recycle bin?", i.GetIndex(), i.GetJob(), i.GetGroup()); err != nil {
+		if err := confirmInstanceRestore(a, original, ref); err != nil {
 			return err
 		}
 	}

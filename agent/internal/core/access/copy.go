@@ -239,19 +239,30 @@ func (s *Server) restoredLayers(ctx context.Context, backups *backup.Keeper, req
 	if len(req.GetDisks()) == 0 {
 		return backups.AllLayers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), progress)
 	}
+	if err := s.checkNoSnapshots(ctx, req); err != nil {
+		return nil, nil, func() {}, err
+	}
+	b, layers, done, err := backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), progress, req.GetDisks()...)
+	if err == nil {
+		err = s.checkNoSnapshots(ctx, req) // the download may have taken hours
+	}
+	return b, layers, done, err
+}
+
+func (s *Server) checkNoSnapshots(ctx context.Context, req *berthv1.RestoreAllocRequest) error {
 	var snapshots []*drivers.Snapshot
 	d, task, err := s.allocs.Running(req.GetAllocId(), req.GetTask())
 	if snapshotter, ok := d.(drivers.Snapshotter); ok && err == nil {
 		snapshots, err = snapshotter.Snapshots(ctx, task.ID)
 	}
 	if len(snapshots) > 0 {
-		err = problem.New(problem.Conflict, "disks", "restoring single disks would destroy the VM's snapshots, such as %q", snapshots[0].Name).
+		return problem.New(problem.Conflict, "disks", "restoring single disks would destroy the VM's snapshots, such as %q", snapshots[0].Name).
 			WithRemedy("delete the snapshots first, restore the whole VM, or restore the disk as a new volume with -to")
 	}
-	if err != nil && !problem.Is(err, problem.Unsupported) {
-		return nil, nil, func() {}, err
+	if problem.Is(err, problem.Unsupported) {
+		return nil
 	}
-	return backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), progress, req.GetDisks()...)
+	return err
 }
 
 // fileSender sends a file in chunks, and omits chunks of zeros.
