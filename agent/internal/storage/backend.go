@@ -51,6 +51,8 @@ type Image struct {
 	Thick      bool
 	// AllowQcow2 is set if a new image may be stored as qcow2. It says nothing about an existing one.
 	AllowQcow2 bool `json:"-"`
+	// ReadersOnly is set if VMs of this node may have the image open, but none can write to it.
+	ReadersOnly bool `json:"-"`
 	// Handle is the result of Create.
 	Handle map[string]string
 	// Snapshots are those of which the servers have a handle.

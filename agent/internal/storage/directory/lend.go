@@ -140,7 +140,7 @@ func (b *Backend) Import(img storage.Image, dir string) error {
 	return persist.Move(dir, b.home(img))
 }
 
-// Rename gives an image that is not lent another ID.
+// Rename changes the ID of an image that is not lent.
 func (b *Backend) Rename(img storage.Image, id string) error {
 	loans.Lock()
 	defer loans.Unlock()

@@ -30,7 +30,7 @@ func (*Manager) Name() string { return eventKind }
 // FailureEvent implements hook.EventNamer.
 func (*Manager) FailureEvent() string { return "waiting for its disk" }
 
-// Setup gives the allocation the volume of its instance. Every failure is retried: an instance
+// Setup opens the volume of the allocation's instance. Every failure is retried: an instance
 // waits for its data rather than start without it.
 func (m *Manager) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	o := m.cfg.Owner(t.ID)

@@ -46,7 +46,7 @@ func (b *Backend) cloneQcow2(ctx context.Context, dir string, img storage.Image,
 		}
 		args = append(args, "-o", "backing_file="+baseFile(source.baseFormat)+",backing_fmt="+source.baseFormat)
 	}
-	return b.convert(ctx, dir, img, usage, append(args, source.operand(s.Name == ""))...)
+	return b.convert(ctx, dir, img, usage, append(args, source.operand(concurrent))...)
 }
 
 // convert creates the content of a new image in dir. source are the arguments of qemu-img for content with that usage.

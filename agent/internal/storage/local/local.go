@@ -51,7 +51,7 @@ type Backend struct {
 	Root func(context.Context) (string, error)
 	// Subdir is the directory of the volumes below the root.
 	Subdir string
-	// CheckQcow2, unless nil, returns an error if QEMU's file locks below the root do not exclude every other writer.
+	// CheckQcow2 is set if other nodes can reach the root. It returns an error if QEMU's file locks do not exclude their writes.
 	CheckQcow2 func(root string) error
 	Log        *slog.Logger
 }

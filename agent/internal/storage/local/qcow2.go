@@ -22,6 +22,8 @@ import (
 type qcow2 struct {
 	img storage.Image
 	dir string
+	// shared is set if other nodes can reach the image.
+	shared bool
 	// baseFormat is empty if the image has no backing file.
 	baseFormat string
 	// usage counts the whole file and its base, so it is an upper bound for the current content.
@@ -94,7 +96,7 @@ func (b *Backend) inspectQcow2(ctx context.Context, img storage.Image) (q *qcow2
 	if err := b.checkQcow2(ctx); err != nil {
 		return nil, err
 	}
-	q = &qcow2{img: img}
+	q = &qcow2{img: img, shared: b.CheckQcow2 != nil}
 	if q.dir, err = b.Dir(ctx, img); err != nil {
 		return nil, err
 	}
@@ -139,13 +141,27 @@ func (q *qcow2) inspect(ctx context.Context) error {
 	return nil
 }
 
-// options returns QEMU's options for the image. They name the whole backing chain, which overrides the paths in the
-// headers. Unless they are exclusive, they open the image for reading, also while it is being changed. Such a reader still
-// holds a lock, so its reads fail if the node loses its locks on a network filesystem.
-func (q *qcow2) options(exclusive bool) map[string]any {
+// locking is the way in which a process locks an image.
+type locking int
+
+const (
+	// exclusive keeps other writers out, also for a reader.
+	exclusive locking = iota
+	// concurrent reads the image while it may change. It still holds a lock, so its reads fail if the node loses its
+	// locks on a network filesystem.
+	concurrent
+	unlocked
+)
+
+// options returns QEMU's options for the image. They name the whole backing chain, which overrides the paths in the headers.
+func (q *qcow2) options(mode locking) map[string]any {
 	file := map[string]any{"driver": "file", "filename": q.path()}
-	if !exclusive {
+	switch mode {
+	case exclusive:
+	case concurrent:
 		file["read-only"], file["force-share"] = true, true
+	case unlocked:
+		file["locking"] = "off"
 	}
 	options := map[string]any{"driver": "qcow2", "file": file, "backing": nil}
 	if q.baseFormat == "" {
@@ -162,15 +178,20 @@ func (q *qcow2) options(exclusive bool) map[string]any {
 }
 
 // operand returns the options as an argument of QEMU's tools.
-func (q *qcow2) operand(exclusive bool) string {
-	text, _ := json.Marshal(q.options(exclusive)) // only plain values
+func (q *qcow2) operand(mode locking) string {
+	text, _ := json.Marshal(q.options(mode)) // only plain values
 	return "json:" + string(text)
 }
 
 // edit runs qemu-img with the image between command and rest, and inspects the result. QEMU's file lock makes it fail
-// while a VM can write to the image. A reader's clusters stay as they are, so it does not exclude the change.
+// while a VM can write to the image. A reader's clusters stay as they are, so its lock is ignored. The readers of a shared
+// image have no such lock, because the edit's own must exclude the writers on other nodes.
 func (q *qcow2) edit(ctx context.Context, command []string, rest ...string) error {
-	_, err := storage.Run(ctx, "qemu-img", append(append(command, q.operand(true)), rest...)...)
+	mode := exclusive
+	if q.img.ReadersOnly && !q.shared {
+		mode = unlocked
+	}
+	_, err := storage.Run(ctx, "qemu-img", append(append(command, q.operand(mode)), rest...)...)
 	if storage.ExitCode(err) > 0 {
 		return problem.New(problem.Unavailable, "", "cannot change volume %s: %w", q.img.Label, err).WithRemedy("if its VM is starting or stopping, try again")
 	} else if err != nil {

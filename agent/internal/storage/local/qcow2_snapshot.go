@@ -93,8 +93,10 @@ func snapshotServer(use storage.Use) storage.Daemon {
 // attach returns the image itself, or the server of a snapshot. That server works while a VM writes to the image,
 // because the clusters of a snapshot never change.
 func (q *qcow2) attach(ctx context.Context, use storage.Use) (storage.Device, error) {
-	if use.Snapshot.Name == "" {
-		return storage.Device{Blockdev: q.options(!use.ReadOnly)}, nil
+	if use.Snapshot.Name == "" && use.ReadOnly && q.shared { // see edit
+		return storage.Device{Blockdev: q.options(concurrent)}, nil
+	} else if use.Snapshot.Name == "" {
+		return storage.Device{Blockdev: q.options(exclusive)}, nil
 	}
 	usage, err := q.usageForRead(use.Snapshot)
 	if err == nil {
@@ -115,7 +117,7 @@ func (q *qcow2) attach(ctx context.Context, use storage.Use) (storage.Device, er
 	}
 	// The path of dir may be too long for a socket address, so the server keeps dir open as descriptor 4.
 	err = snapshotServer(use).Start(ctx, dir, serverTimeout, ready, "sh", "-c", `exec "$0" "$@" 4<.`, "qemu-nbd", "--read-only", "--persistent",
-		"--socket=/proc/self/fd/4/socket", "--pid-file="+pidFile, "--load-snapshot=snapshot.name="+use.Snapshot.Tag(), q.operand(false))
+		"--socket=/proc/self/fd/4/socket", "--pid-file="+pidFile, "--load-snapshot=snapshot.name="+use.Snapshot.Tag(), q.operand(concurrent))
 	if err != nil {
 		return storage.Device{}, fmt.Errorf("opening snapshot %s: %w", use.Snapshot.Name, err)
 	}

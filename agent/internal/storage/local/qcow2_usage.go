@@ -54,7 +54,7 @@ func (q *qcow2) measure(ctx context.Context, s storage.Snapshot) storage.Usage {
 		Required int64 `json:"required"`
 		Full     int64 `json:"fully-allocated"`
 	}
-	out, err := storage.Run(ctx, "qemu-img", append(args, q.operand(false))...)
+	out, err := storage.Run(ctx, "qemu-img", append(args, q.operand(concurrent))...)
 	if err != nil || json.Unmarshal(out, &sizes) != nil {
 		return q.usage
 	}

@@ -42,37 +42,65 @@ func (v *volume) withLockedSnapshots(ctx context.Context, f func() error) error 
 	return f()
 }
 
-// editThroughVM calls edit for the VM that writes to a qcow2 volume, if there is one. The backend completes the change.
-func (m *Manager) editThroughVM(v *volume, edit func(drivers.Qcow2User, userVM) error) error {
+// editThroughVM calls edit for the VM that writes to a qcow2 volume, if there is one. It returns the image with which
+// the backend completes the change.
+func (m *Manager) editThroughVM(v *volume, edit func(drivers.Qcow2User, userVM) error) (storage.Image, error) {
+	img := v.image
 	a, err := m.load(v.key)
-	if err != nil || a == nil || !a.Ready {
+	if err != nil {
+		return img, err
+	}
+	if a == nil {
+		readers, err := m.load(v.key + readOnlySuffix)
+		img.ReadersOnly = readers != nil
+		return img, err
+	}
+	if a.Ready {
+		_, err = m.eachVM(a, func(vm userVM) error {
+			if d, ok := vm.VolumeUser.(drivers.Qcow2User); ok {
+				return edit(d, vm)
+			}
+			return nil
+		})
+	}
+	return img, err
+}
+
+// checkSoleUse refuses a reader next to a writer of a qcow2 disk in a shared pool, because QEMU's lock does not. The
+// servers keep them from being on different nodes.
+func (m *Manager) checkSoleUse(ctx context.Context, a *attachment) error {
+	v, other := a.volume, a.volume.key
+	if _, shared := v.backend.(storage.SnapshotLocker); !shared || !a.Use.VM {
+		return nil
+	}
+	if !a.Use.ReadOnly {
+		other += readOnlySuffix
+	}
+	if conflict, err := m.load(other); conflict == nil || err != nil {
 		return err
 	}
-	_, err = m.eachVM(a, func(vm userVM) error {
-		if d, ok := vm.VolumeUser.(drivers.Qcow2User); ok {
-			return edit(d, vm)
-		}
-		return nil
-	})
-	return err
+	if qcow2, err := v.isQcow2(ctx); !qcow2 {
+		return err
+	}
+	return problem.New(problem.Unavailable, "", "volume %s cannot have a read-only VM and a writing VM at once", v.image.Label).WithRemedy("stop the other VM's job, or clone the volume")
 }
 
 func (m *Manager) growQcow2(ctx context.Context, v *volume) error {
-	err := m.editThroughVM(v, func(_ drivers.Qcow2User, vm userVM) error {
+	img, err := m.editThroughVM(v, func(_ drivers.Qcow2User, vm userVM) error {
 		vm.disk.SizeMiB = uint64(v.bytes() >> 20)
 		return vm.UpdateVolume(ctx, vm.ID, vm.disk)
 	})
 	if err != nil {
 		return err
 	}
-	return v.backend.Grow(ctx, v.image)
+	return v.backend.Grow(ctx, img)
 }
 
 func (m *Manager) snapshotQcow2(ctx context.Context, v *volume, backend storage.Snapshotter, s storage.Snapshot) error {
 	return v.withLockedSnapshots(ctx, func() error {
-		err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error { return d.SnapshotVolume(ctx, vm.ID, vm.disk, s.Tag()) })
+		img, err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error { return d.SnapshotVolume(ctx, vm.ID, vm.disk, s.Tag()) })
 		if err == nil {
-			_, err = backend.Snapshot(ctx, v.image, s.Name)
+			_, err = backend.Snapshot(ctx, img, s.Name)
 		}
 		return err
 	})
@@ -96,13 +124,13 @@ func (m *Manager) deleteSnapshot(ctx context.Context, v *volume, backend storage
 		return problem.New(problem.Unavailable, "", "an export or a copy is reading the snapshot of volume %s", v.image.Label).WithRemedy("wait until it has finished")
 	}
 	return v.withLockedSnapshots(ctx, func() error {
-		err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error {
+		img, err := m.editThroughVM(v, func(d drivers.Qcow2User, vm userVM) error {
 			return d.DeleteVolumeSnapshot(ctx, vm.ID, vm.disk, s.Tag())
 		})
 		if err != nil {
 			return err
 		}
-		return backend.DeleteSnapshot(ctx, v.image, s)
+		return backend.DeleteSnapshot(ctx, img, s)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/agent/internal/storage"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -101,7 +102,9 @@ func (m *Manager) withSnapshot(ctx context.Context, v *volume, backend storage.S
 		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		failure := m.do(limited, v.snapshotLock(), func() error { return m.deleteSnapshot(limited, v, backend, temporary) })
-		if failure != nil && v.isShared() { // the deletion of a large tree continues; otherwise the next read repeats it
+		// The deletion of a large tree continues, and a disk's VM may be on another node by now. The next read repeats it.
+		_, movable := v.backend.(storage.SnapshotLocker)
+		if failure != nil && (v.isShared() || movable && problem.Is(failure, problem.Unavailable)) {
 			m.log.Warn("the temporary snapshot is not deleted yet", "volume", v.image.Label, "error", failure)
 			return err
 		}

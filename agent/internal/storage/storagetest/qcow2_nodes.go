@@ -46,6 +46,10 @@ func testQcow2Nodes(t *testing.T, f *fixture) {
 	release()
 	release = second.hold(berthv1.AccessReadOnly)
 	f.Order(deletion)
+	if _, err := second.f.Open(t.Context(), Claim("b", second.VolumeAccess)); !problem.Is(err, problem.Unavailable) {
+		t.Errorf("a writer next to a reader: %v", err)
+	}
+	second.f.Release("b")
 	release()
 	first.want = second.want
 	first.check("writes on another node")

@@ -58,7 +58,7 @@ func InstanceName(job, group string, index uint32) string {
 	return fmt.Sprintf("%s%s.%d", JobPrefix(job), namePart(group, "_", 14), index)
 }
 
-// NameInstanceVolume gives v a name for its instance. An instance has several volumes while a canary runs, for example.
+// NameInstanceVolume names v after its instance. An instance has several volumes while a canary runs, for example.
 func NameInstanceVolume(s State, v *berthv1.Volume) {
 	i, id := InstanceOf(v), v.GetState().GetId()
 	v.Name = InstanceName(i.GetJob(), i.GetGroup(), i.GetIndex())

@@ -161,7 +161,7 @@ func release(v *berthv1.Volume, reason string) *berthv1.PoolVolumeChanged {
 	return &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}
 }
 
-// addSharedDirectories gives each VM on shared storage a directory, unless it has one. earlier is the last allocation
+// addSharedDirectories records a directory for each VM on shared storage, unless it has one. earlier is the last allocation
 // to have run, or nil. If it had the VM without a record, it used the path that earlier releases chose.
 func addSharedDirectories(view *state.View, v *berthv1.Volume, a, earlier *berthv1.Alloc) error {
 	i := volumerules.InstanceOf(v)

@@ -19,7 +19,7 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// RestoreToInstance gives an unused volume to the instance whose latest allocation is head. The instance's next
+// RestoreToInstance assigns an unused volume to the instance whose latest allocation is head. The instance's next
 // allocation starts with it. task receives a single disk.
 func (m *Manager) RestoreToInstance(ctx context.Context, v *berthv1.Volume, head *berthv1.Alloc, task string) (err error) {
 	if v, err = m.stage(ctx, v, head); err != nil {
@@ -175,7 +175,7 @@ func (m *Manager) UnpackForInstance(ctx context.Context, current *berthv1.Volume
 	return v, m.checkUnpacked(ctx, v)
 }
 
-// StartEmpty gives a new volume to an allocation that waits for its instance's data.
+// StartEmpty creates a new volume for an allocation that waits for its instance's data.
 func (m *Manager) StartEmpty(ctx context.Context, a *berthv1.Alloc) error {
 	view := m.cfg.Store.View()
 	source := lineage.Locate(view, a, time.Now())
