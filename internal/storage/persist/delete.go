@@ -10,38 +10,17 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/berthd/berth/internal/lib/atomicfile"
 	"github.com/berthd/berth/internal/lib/hostos"
 )
 
-// Cause justifies a deletion: either an explicit request or an expired retention period. Data is
-// never deleted only because the servers no longer refer to it. The zero Cause permits no
-// deletion.
-type Cause struct {
-	request string
-	expiry  time.Time
-}
+// Cause justifies a deletion. Data is never deleted only because the servers no longer refer to it. The zero Cause
+// permits no deletion.
+type Cause struct{ request string }
 
 // Requested returns the cause for an explicit command, such as "berth volume delete".
 func Requested(command string) Cause { return Cause{request: command} }
-
-// Expired returns the cause for a retention period that expires at the given time. The zero time
-// never expires.
-func Expired(at time.Time) Cause { return Cause{expiry: at} }
-
-// Valid reports whether the cause permits a deletion now.
-func (c Cause) Valid() bool {
-	return c.request != "" || !c.expiry.IsZero() && !time.Now().Before(c.expiry)
-}
-
-func (c Cause) String() string {
-	if c.request != "" {
-		return "requested by " + c.request
-	}
-	return "retention expired at " + c.expiry.UTC().Format(time.RFC3339)
-}
 
 // trashPrefix marks a file or directory whose deletion has begun.
 const trashPrefix = ".deleting-"
@@ -50,8 +29,8 @@ const trashPrefix = ".deleting-"
 // not an error. The data is renamed first, so a crash never leaves partial data at path. Resume,
 // or another call to Delete, completes an interrupted deletion.
 func Delete(log *slog.Logger, path string, cause Cause) error {
-	if !cause.Valid() {
-		return fmt.Errorf("refusing to delete %s: deletion was not requested and no retention has expired", path)
+	if cause.request == "" {
+		return fmt.Errorf("refusing to delete %s: deletion was not requested", path)
 	}
 	trash := filepath.Join(filepath.Dir(path), trashPrefix+filepath.Base(path))
 	if err := os.RemoveAll(trash); err != nil {
@@ -62,7 +41,7 @@ func Delete(log *slog.Logger, path string, cause Cause) error {
 	} else if err != nil {
 		return err
 	}
-	log.Info("deleting persistent data", "path", path, "cause", cause.String())
+	log.Info("deleting persistent data", "path", path, "cause", "requested by "+cause.request)
 	return os.RemoveAll(trash)
 }
 

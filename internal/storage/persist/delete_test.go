@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 )
 
 func TestDeleteNeedsACause(t *testing.T) {
@@ -16,9 +15,6 @@ func TestDeleteNeedsACause(t *testing.T) {
 		deleted bool
 	}{
 		"none":      {Cause{}, false},
-		"no expiry": {Expired(time.Time{}), false},
-		"not yet":   {Expired(time.Now().Add(time.Hour)), false},
-		"expired":   {Expired(time.Now()), true},
 		"requested": {Requested("a test"), true},
 	} {
 		dir := t.TempDir()

@@ -18,10 +18,9 @@ import (
 // indexFile lists a VM's backups, because HTTP has no directory listing.
 const indexFile = "index.json"
 
-// httpLocation reads backups from an HTTP server. Files are downloaded to temp.
+// httpLocation reads backups from an HTTP server.
 type httpLocation struct {
 	base   *url.URL
-	temp   string
 	client *http.Client
 }
 

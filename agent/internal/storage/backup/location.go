@@ -95,7 +95,7 @@ func (k *Keeper) location(name, machine string) (location, error) {
 		return nil, problem.New(problem.Invalid, "place", "the backup location is not a valid URL")
 	}
 	client := &http.Client{Transport: k.Egress.Transport()}
-	return &httpLocation{base: base.JoinPath(escapePathElements(parts)...), temp: k.Temp, client: client}, nil
+	return &httpLocation{base: base.JoinPath(escapePathElements(parts)...), client: client}, nil
 }
 
 func escapePathElements(parts []string) []string {
