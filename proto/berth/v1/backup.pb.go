@@ -1370,7 +1370,7 @@ type RestoreAllocRequest struct {
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	// VM that the backup was taken from. Empty: this one.
 	Machine string `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
-	// Restore only these disks, which must be volumes. The VM keeps its other disks, its UEFI variables, its TPM state and its
+	// Restore only these disks: either volumes, or disks of its own. The VM keeps its other disks, its UEFI variables, its TPM state and its
 	// virtual hardware. Empty: the whole VM.
 	Disks         []string `protobuf:"bytes,6,rep,name=disks,proto3" json:"disks,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -1190,7 +1190,7 @@ type VolumeState struct {
 	// Set if a shared volume exceeds its size. Only reads of the API set it.
 	SizeWarning string `protobuf:"bytes,95,opt,name=size_warning,json=sizeWarning,proto3" json:"size_warning,omitempty"`
 	// The usage of a shared volume, if the last measurement exceeded its size. While it exceeds the size, it counts
-	// against the quota, and tasks cannot write.
+	// against the quota, and tasks cannot write. For a directory, its usage while it has grown past the quota.
 	OversizeMib uint64 `protobuf:"varint,140,opt,name=oversize_mib,json=oversizeMib,proto3" json:"oversize_mib,omitempty"`
 	// The name before the last rename.
 	FormerName string `protobuf:"bytes,63,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`

@@ -1438,7 +1438,7 @@ func (x *VolumeRef) GetForce() bool {
 	return false
 }
 
-// DeleteVolumeFilesRequest names files in a shared volume.
+// DeleteVolumeFilesRequest names files in a volume.
 type DeleteVolumeFilesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`

@@ -61,7 +61,7 @@ type VolumeServiceClient interface {
 	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*Volume, error)
-	// DeleteVolumeFiles permanently deletes files in a shared volume, even while it is read-only because it exceeds its size.
+	// DeleteVolumeFiles permanently deletes files in a shared volume, or in a directory that has grown past the quota.
 	DeleteVolumeFiles(ctx context.Context, in *DeleteVolumeFilesRequest, opts ...grpc.CallOption) (*Volume, error)
 	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile, unless it is shared.
 	SnapshotVolume(ctx context.Context, in *VolumeRef, opts ...grpc.CallOption) (*VolumeSnapshot, error)
@@ -269,7 +269,7 @@ type VolumeServiceServer interface {
 	RenameVolume(context.Context, *RenameVolumeRequest) (*RenameVolumeResponse, error)
 	// RestoreVolume takes a deleted volume out of the recycle bin.
 	RestoreVolume(context.Context, *VolumeRef) (*Volume, error)
-	// DeleteVolumeFiles permanently deletes files in a shared volume, even while it is read-only because it exceeds its size.
+	// DeleteVolumeFiles permanently deletes files in a shared volume, or in a directory that has grown past the quota.
 	DeleteVolumeFiles(context.Context, *DeleteVolumeFilesRequest) (*Volume, error)
 	// SnapshotVolume takes a snapshot. A mounted filesystem is frozen meanwhile, unless it is shared.
 	SnapshotVolume(context.Context, *VolumeRef) (*VolumeSnapshot, error)
