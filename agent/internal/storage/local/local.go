@@ -35,10 +35,11 @@ import (
 )
 
 const (
-	// DataFile and Qcow2File are the names of the content in a volume's directory.
-	DataFile  = "data.raw"
+	// DataFile is the name of the raw content in a volume's directory.
+	DataFile = "data.raw"
+	// Qcow2File is the name of the content in the other format.
 	Qcow2File = "data.qcow2"
-	// RawOnlyFile, next to the volumes, keeps new images from being qcow2.
+	// RawOnlyFile keeps new images from being qcow2, if it exists next to the volumes.
 	RawOnlyFile = ".raw-only"
 
 	labelFile = "name"

@@ -139,7 +139,7 @@ func lockFile(ctx context.Context, path string) (release func(), err error) {
 		return func() {
 			kill()
 			select {
-			case <-exited:
+			case <-exited: //nolint:errcheck // it was killed
 			case <-time.After(lockTimeout):
 			}
 		}, nil
