@@ -169,7 +169,10 @@ func (m *Manager) join(ctx context.Context, v *volume, c Claim) (*attachment, er
 		a = m.newAttachment(v, a.name(), v.key, a.Use)
 		a.Users = map[string]Claim{}
 	}
-	if err := cmp.Or(a.checkWriters(c), m.checkSoleUse(ctx, a), checkWithinSize(c, v.access.GetVolume(), a.Restriction != nil)); err != nil {
+	if err := m.checkSoleUse(ctx, a); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(a.checkWriters(c), checkWithinSize(c, v.access.GetVolume(), a.Restriction != nil)); err != nil {
 		return nil, err
 	}
 	_, known := a.Users[c.Alloc]
