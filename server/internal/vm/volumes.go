@@ -1,20 +1,16 @@
 package vm
 
 import (
-	"cmp"
 	"context"
-	"iter"
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -39,62 +35,6 @@ func (s *service) mayMove(m move) bool {
 	}
 	_, recent := s.moves.LoadOrStore(m, time.Now())
 	return !recent
-}
-
-// withVolumes is a state with new volumes and larger versions of stored ones, for checking quotas and pools.
-type withVolumes struct {
-	*state.View
-	changed []*berthv1.Volume
-	// returning has the IDs of the volumes that a revert takes from the recycle bin. They are planned as new ones.
-	returning []string
-	// usedMiB, if set, replaces volumerules.UsedMiB for View and the namespace of the changed volumes.
-	usedMiB func(pool string) uint64
-}
-
-// TalliedMiB implements volumerules.Tallied.
-func (s *withVolumes) TalliedMiB(_, pool string) (mib uint64, known bool) {
-	if s.usedMiB == nil || len(s.returning) > 0 {
-		return 0, false
-	}
-	mib = s.usedMiB(pool)
-	for _, v := range s.changed {
-		mib += volumerules.CountedMiB(s.View, v, pool)
-		mib -= min(mib, volumerules.CountedMiB(s.View, volumerules.Stored(s.View, v), pool))
-	}
-	return mib, true
-}
-
-func (s *withVolumes) Volumes(namespace string) iter.Seq[*berthv1.Volume] {
-	return func(yield func(*berthv1.Volume) bool) {
-		replaced := map[string]bool{}
-		for _, v := range s.changed {
-			if replaced[v.GetState().GetId()] = true; cmp.Or(namespace, v.GetNamespace()) == v.GetNamespace() && !yield(v) {
-				return
-			}
-		}
-		for v := range s.View.Volumes(namespace) {
-			if id := v.GetState().GetId(); !replaced[id] && !(volumerules.Deleted(v) && slices.Contains(s.returning, id)) && !yield(v) {
-				return
-			}
-		}
-	}
-}
-
-// ProvisionedMiB corrects the stored sum by what Volumes changes.
-func (s *withVolumes) ProvisionedMiB(pool, nodeID string) uint64 {
-	sum, place := s.View.ProvisionedMiB(pool, nodeID), footprint.Place{Pool: pool, NodeID: nodeID}
-	for _, v := range s.changed {
-		sum = sum + footprint.In(v, place) - footprint.In(volumerules.Stored(s.View, v), place)
-	}
-	if len(s.returning) == 0 {
-		return sum
-	}
-	for v := range s.View.Volumes("") {
-		if volumerules.Deleted(v) && slices.Contains(s.returning, v.GetState().GetId()) {
-			sum -= footprint.In(v, place)
-		}
-	}
-	return sum
 }
 
 // volume returns the volume that the VM owns for a disk, or nil.
@@ -137,114 +77,6 @@ func changedSpec(v *berthv1.Volume, disk *berthv1.VMOwnedDisk) *berthv1.VolumeSp
 		return nil
 	}
 	return spec
-}
-
-// planVolumes adds the VM's missing and grown volumes to s, and returns the missing ones. It fails unless all fit.
-func (d definition) planVolumes(s *withVolumes) (missing []*berthv1.Volume, _ error) {
-	host, pinned := d.hostOf(s.View)
-	for _, disk := range d.resolved.GetDisks() {
-		stored, name, spec := d.volume(s.View, disk.GetName()), d.volumeName(disk.GetName()), disk.GetVolume()
-		next := proto.CloneOf(stored)
-		switch {
-		case stored != nil && spec.GetSizeMib() <= stored.GetSpec().GetSizeMib():
-			continue
-		case stored != nil:
-			next.Spec.SizeMib = spec.GetSizeMib()
-		case claims(d.storedJob(s.View), name):
-			return nil, problem.New(problem.Conflict, "disks", "volume %s of disk %s no longer exists", name, disk.GetName()).
-				WithRemedy("remove the disk, or attach a restored volume in its place")
-		case disk.GetRecycledId() != "":
-			if stored = d.recycled(s.View, disk); stored == nil {
-				return nil, problem.New(problem.Conflict, "disks", "volume %s is no longer in the recycle bin", name).WithRemedy("recover the VM again, or restore a backup")
-			}
-			next = proto.CloneOf(stored)
-			x := next.GetState()
-			next.Name, x.Vm, x.VmId, x.DeleteTime, x.ExpireTime, x.DeletedVm = name, d.r.GetName(), d.resolved.GetId(), nil, nil, nil
-			missing = append(missing, next)
-		default:
-			node, err := d.nodeFor(s, spec, host)
-			if err != nil {
-				return nil, aboutDisk(disk.GetName(), err)
-			}
-			host = cmp.Or(node, host)
-			next = volumerules.New(d.r.GetNamespace(), name, uuid.NewString(), spec, node)
-			next.State.Vm, next.State.VmId, next.State.Floating = d.r.GetName(), d.resolved.GetId(), node != nil && !pinned
-			next.State.AwaitsUpload, next.State.Blank = disk.GetUpload(), next.GetState().GetBlank() && !disk.GetUpload()
-			missing = append(missing, next)
-		}
-		if err := volumerules.CheckChange(s, stored, next); err != nil {
-			if problem.Is(err, problem.Exists) {
-				err = problem.From(err).WithRemedy("rename that volume, attach it with %s, or choose another name", problem.Attribute("volume", name).Or(problem.Flag("volume")))
-			}
-			return nil, aboutDisk(disk.GetName(), err)
-		}
-		s.changed = append(s.changed, next)
-	}
-	return missing, nil
-}
-
-// anticipateVolumes stores the new and grown volumes of a rehearsed VM.
-func anticipateVolumes(tx *state.Tx, view *state.View, r *berthv1.Resource) {
-	// The admission has checked them, so the namespace's other volumes need not be counted again.
-	all := &withVolumes{View: view, usedMiB: func(string) uint64 { return 0 }}
-	_, _ = load(r).planVolumes(all)
-	for _, v := range all.changed {
-		if v.GetStatus() == berthv1.Volume_creating {
-			v.Status = berthv1.Volume_ready
-		}
-		tx.PutVolume(v)
-	}
-}
-
-// nodeFor returns the node of a new volume, which is nil in a shared pool. host is that of the VM's other disks, or nil.
-func (d definition) nodeFor(s *withVolumes, spec *berthv1.VolumeSpec, host *berthv1.Node) (*berthv1.Node, error) {
-	pool, err := volumerules.UsablePool(s, d.r.GetNamespace(), spec.GetPool())
-	if err != nil || !pool.Local() {
-		return nil, err
-	}
-	if host == nil {
-		host = d.chooseHost(s, pool)
-	}
-	switch source, _, _ := volumerules.CloneSource(s, d.r.GetNamespace(), spec); {
-	case !pool.Serves(host):
-		return nil, problem.New(problem.Conflict, "pool", "storage pool %s is not available on %s", pool.Name, cmp.Or(host.GetName(), "any ready node")).WithRemedy("see berth volume pools")
-	case source != nil && source.GetNodeId() != host.GetId():
-		return nil, problem.New(problem.Conflict, "clone", "volume %s is on host %s, and the VM is on %s", source.GetName(), source.GetNodeName(), host.GetName()).
-			WithRemedy("clone the volume, move the clone, and attach it with volume")
-	}
-	return host, nil
-}
-
-// hostOf returns the node on which the VM's new local volumes must be, or nil. pinned is set if the VM is placed.
-func (d definition) hostOf(view *state.View) (node *berthv1.Node, pinned bool) {
-	if a := d.alloc(view); a != nil {
-		return view.Node(a.GetNodeId()), true
-	}
-	for _, disk := range d.qemuDisks() {
-		source, _, _ := volumerules.CloneSource(view, d.r.GetNamespace(), d.resolved.Disk(disk.GetName()).GetVolume())
-		if v := cmp.Or(volumerules.Find(view, d.r.GetNamespace(), disk.GetVolume()), source); v.GetNodeId() != "" {
-			return view.Node(v.GetNodeId()), false
-		}
-	}
-	return nil, false
-}
-
-// chooseHost returns the node with the most space among those that are likely to run the VM, or nil. If the
-// scheduler chooses another node, the volumes float there.
-func (d definition) chooseHost(s *withVolumes, pool volumerules.Pool) (best *berthv1.Node) {
-	space, most, bestSuits := volumerules.SpaceOf(s, pool), uint64(0), false
-	for n := range s.Nodes("") {
-		if !pool.Serves(n) || n.GetEligibility() != berthv1.Node_eligible {
-			continue
-		}
-		suits := slices.ContainsFunc(n.GetDrivers(), func(info *berthv1.DriverInfo) bool { return info.GetName() == driver }) && !n.VMHost().LacksKVM() &&
-			slices.Contains([]string{"all", n.GetPool()}, cmp.Or(d.spec.GetNodePool(), "default")) &&
-			slices.Contains([]string{"", n.GetArch()}, d.resolved.GetArch())
-		if free := space.Free(n.GetId()); best == nil || suits && !bestSuits || suits == bestSuits && free > most {
-			best, most, bestSuits = n, free, suits
-		}
-	}
-	return best
 }
 
 // createVolumes creates the missing volumes. It returns controllers.Waiting until they have their content.
