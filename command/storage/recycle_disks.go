@@ -33,13 +33,32 @@ func printDisks(a *cli.App, disks []*berthv1.RetainedDisk) {
 			if d.GetOrphaned() && d.GetCopiedTo() != "" {
 				reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 			}
-			item := d.Instance()
-			if d.GetVm() != "" {
-				item = "vm/" + d.GetVm()
-			}
-			return []any{ui.ShortID(d.GetId()), item, disksOf(d), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason}
+			return []any{ui.ShortID(d.GetId()), itemName(d), disksOf(d), cmp.Or(d.GetNodeName(), d.GetPool()), ui.MiB(bytesize.CeilMiB(d.GetBytes())), expiry, reason}
 		},
 	}.Print(a, disks)
+}
+
+// itemName returns the name under which the recycle bin lists an item.
+func itemName(d *berthv1.RetainedDisk) string {
+	if d.GetVm() != "" {
+		return "vm/" + d.GetVm()
+	}
+	return d.Instance()
+}
+
+// itemID returns the ID of the only item with a name. It returns any other argument unchanged.
+func itemID(ctx context.Context, c *client.Client, arg string) (string, error) {
+	bin, _ := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{}) // an ID needs no permission to list
+	var ids []string
+	for _, d := range bin.GetDisks() {
+		if itemName(d) == arg {
+			ids = append(ids, d.GetId())
+		}
+	}
+	if len(ids) > 1 {
+		return "", problem.New(problem.Invalid, "ID", "the recycle bin has %d items named %s", len(ids), arg).WithRemedy("pass an ID from %s", problem.Command("berth recycle list"))
+	}
+	return append(ids, arg)[0], nil
 }
 
 // disksOf names the disks that an item holds.
@@ -89,6 +108,10 @@ func isCurrent(ctx context.Context, c *client.Client, d *berthv1.RetainedDisk) b
 func restoreDisk(ctx context.Context, a *cli.App, c *client.Client, id, to string) error {
 	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
+	id, err := itemID(ctx, c, id)
+	if err != nil {
+		return err
+	}
 	warnReplacedByEntry(ctx, a, c, id, to)
 	r, err := c.Recycle.RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: id, AllocId: to})
 	if problem.Is(err, problem.NotFound) {
@@ -137,6 +160,9 @@ func deleteDisks(ctx context.Context, a *cli.App, c *client.Client, name string)
 	}
 	var consequence string
 	if len(ids) == 0 {
+		if name, err = itemID(ctx, c, name); err != nil {
+			return err
+		}
 		ids = []string{name}
 		name, consequence = describeItem(ctx, c, name)
 	}
