@@ -1,6 +1,7 @@
 package storagekind
 
 import (
+	"math/bits"
 	"strings"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -89,6 +90,21 @@ const PathHandle = "path"
 
 // ExemptHandle is a key in VolumeState.handle of an adopted directory, or one in a restored cluster snapshot, until its namespace is first found within its quota.
 const ExemptHandle = "exempt"
+
+// The keys in VolumeState.handle of an instance's volume that end in a pool's name. Their values are MiB.
+const (
+	// SnapshotsHandle has the space that the snapshots in the instance's VM disks keep.
+	SnapshotsHandle = "snapshots/"
+	// SharedHandle has the usage of the VM disks on a shared storage.
+	SharedHandle = "used/"
+)
+
+// Charge returns what a measured usage counts as. It rounds up by at most a sixteenth, so that few
+// measurements change a volume's record.
+func Charge(usedMiB uint64) uint64 {
+	step := uint64(1) << max(bits.Len64(usedMiB)-5, 0)
+	return (usedMiB + step - 1) / step * step
+}
 
 // RecycledDirectoriesField is the field of the refusal to delete a namespace if its only cause is directories in the
 // recycle bin, and their nodes are reachable.

@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -110,9 +111,11 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSnapshotQuota(a.Store.View(), vm); err != nil {
+	release, err := a.reserveOwnSnapshot(ctx, vm, q.GetMemory())
+	if err != nil {
 		return nil, err
 	}
+	defer release()
 	var warnings []string
 	if len(vm.Volumes) > 0 {
 		// Earlier releases took a snapshot of only the own disks. That must still succeed, and be revertible.
@@ -140,19 +143,31 @@ func (a *Service) SnapshotVM(ctx context.Context, q *berthv1.SnapshotAllocReques
 	return s, nil
 }
 
-// checkSnapshotQuota refuses a snapshot inside a VM's own disks in a namespace that is above its quota. Such snapshots
-// count with the measured usage of the instance's volume.
-func checkSnapshotQuota(view *state.View, vm *volumerules.VM) error {
-	namespace := vm.Alloc.GetNamespace()
-	quota := view.Namespace(namespace).EffectiveQuota().GetStorageMib()
-	if quota == 0 || len(vm.OwnDisks()) == 0 {
+// instanceVolume returns the volume that holds a VM's own disks. It returns nil if there are none, or if they are ephemeral.
+func (a *Service) instanceVolume(vm *volumerules.VM) *berthv1.Volume {
+	if len(vm.OwnDisks()) == 0 {
 		return nil
 	}
-	if used := volumerules.NamespaceMiB(view, namespace); used > quota {
-		return problem.New(problem.Exhausted, "alloc_id", "namespace %q uses %d MiB of its storage quota of %d MiB", namespace, used, quota).
-			WithRemedy("delete snapshots or volumes and empty the recycle bin, or ask an operator to raise the quota")
+	return lineage.OwnedBy(lineage.VolumesOfInstance(a.Store.View(), vm.Alloc), vm.Alloc.GetId())
+}
+
+// reserveOwnSnapshot reserves the quota for a snapshot inside a VM's own disks, until release is called.
+func (a *Service) reserveOwnSnapshot(ctx context.Context, vm *volumerules.VM, memory bool) (release func(), err error) {
+	var memoryMiB uint64
+	if memory {
+		memoryMiB = vm.Task.GetResources().GetMemoryMib()
 	}
-	return nil
+	if v := a.instanceVolume(vm); v != nil {
+		return a.Volumes.ReserveOwnSnapshot(ctx, v, memoryMiB)
+	}
+	if len(vm.OwnDisks()) == 0 {
+		return func() {}, nil
+	}
+	existing, err := a.ownSnapshots(ctx, vm, vm.Task.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return func() {}, volumerules.CheckEphemeralSnapshot(a.Store.View(), vm, existing, memoryMiB)
 }
 
 // checkUnshared refuses a VM whose volume another workload uses, because a revert could not overwrite that volume.
@@ -303,6 +318,9 @@ func (a *Service) DeleteVMSnapshot(ctx context.Context, q *berthv1.DeleteAllocSn
 	}
 	q = proto.CloneOf(q)
 	_, err = a.request(ctx, &q.AllocId, &q.Task, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: q}})
+	if v := a.instanceVolume(vm); v != nil {
+		a.Volumes.Stat(ctx, v) // frees the quota
+	}
 	if part != nil && problem.Is(err, problem.NotFound) {
 		return nil
 	}

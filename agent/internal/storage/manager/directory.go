@@ -8,9 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/directory"
-	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -29,7 +27,6 @@ func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.
 	query, cancel := context.WithTimeoutCause(ctx, queryTimeout, notResponding(localPool))
 	defer cancel()
 	b := m.directories()
-	var usage storage.Usage
 	var disks []*berthv1.InstanceDisk
 	var err error
 	switch order.GetAction() {
@@ -45,12 +42,7 @@ func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.
 	case berthv1.VolumeOrder_relabel:
 		err = m.do(query, v.key, func() error { return m.linked(v, b.Find(v.image)) })
 	case berthv1.VolumeOrder_stat:
-		usage, err = locked(query, m, "stat/"+v.key, func() (storage.Usage, error) {
-			if err := m.linked(v, b.Find(v.image)); err != nil { // the node may have missed a rename
-				return storage.Usage{}, err
-			}
-			return b.Stat(query, v.image)
-		})
+		return locked(query, m, "stat/"+v.key, func() (*berthv1.VolumeResult, error) { return m.statDirectory(query, v) })
 	case berthv1.VolumeOrder_inspect:
 		err = m.do(query, v.key, func() error { return cmp.Or(b.Find(v.image), m.checkUnattached(v)) })
 		if v.state.GetInstance() != nil && err == nil {
@@ -77,7 +69,7 @@ func (m *Manager) serveDirectory(ctx context.Context, v *volume, order *berthv1.
 	if err != nil {
 		return nil, err
 	}
-	return &berthv1.VolumeResult{Disks: disks, UsedMib: bytesize.CeilMiB(usage.Used), Handle: map[string]string{storagekind.PathHandle: b.Path(v.image)}}, nil
+	return &berthv1.VolumeResult{Disks: disks, Handle: map[string]string{storagekind.PathHandle: b.Path(v.image)}}, nil
 }
 
 // linked returns err, and if that is nil, brings a directory's link up to date. Only operators use the link, so

@@ -1,8 +1,6 @@
 package volumerules
 
 import (
-	"math/bits"
-
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
@@ -31,13 +29,6 @@ func OldAgent(s State, pool string, level uint32) *berthv1.Node {
 		}
 	}
 	return nil
-}
-
-// Charge returns VolumeState.charged_mib for a usage. It rounds up by at most a sixteenth, so that few
-// measurements change the record.
-func Charge(usedMiB uint64) uint64 {
-	step := uint64(1) << max(bits.Len64(usedMiB)-5, 0)
-	return (usedMiB + step - 1) / step * step
 }
 
 // spaceToMove returns the space that a volume with a size needs in another place. It is never 0.

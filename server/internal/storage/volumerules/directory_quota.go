@@ -59,7 +59,7 @@ func SetHandle(x *berthv1.VolumeState, handle map[string]string) {
 func RecordUsage(s State, v *berthv1.Volume, usedMiB uint64) {
 	x := v.GetState()
 	grew := usedMiB > max(x.GetChargedMib(), 1) // an empty directory measures 1 MiB
-	if x.ChargedMib = Charge(usedMiB); !grew && !isExempt(x) && x.GetOversizeMib() == 0 {
+	if x.ChargedMib = storagekind.Charge(usedMiB); !grew && !isExempt(x) && x.GetOversizeMib() == 0 {
 		return
 	}
 	exact := proto.CloneOf(v)

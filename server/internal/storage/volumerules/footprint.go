@@ -107,11 +107,7 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 			if i == nil || InUse(s, v) || i.GetCopiedTo() != "" || Silent(s.Node(v.GetNodeId())) {
 				continue
 			}
-			d := AsRetained(v)
-			if i.GetReleased() { // so that it does not count with the allocation's job
-				d.Id, d.AllocId = "", ""
-			}
-			if !yield(d) {
+			if !yield(claimedDisk(v)) {
 				return
 			}
 		}
@@ -131,9 +127,22 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 }
 
 // ownDiskMiB returns the space of the disks of a namespace's jobs in a pool, or in all if pool is "". The volume of
-// an instance counts with the sizes of its VM disks, or with its usage if that is larger.
+// an instance counts with the sizes of its VM disks and their snapshots, or with its usage if that is larger.
 func ownDiskMiB(s State, namespace, pool string) uint64 {
-	sum := jobDiskMiB(s, namespace, pool)
+	sum, snapshots := jobDiskMiB(s, namespace, pool), map[string]uint64{}
+	var open []*berthv1.Volume
+	for v := range s.Volumes(namespace) {
+		if InstanceOf(v) == nil {
+			continue
+		}
+		sum += sharedDiskMiB(s, v, pool)
+		if mib := ownSnapshotMiB(v, LocalPool); mib > 0 {
+			snapshots[v.GetState().GetId()] = mib
+		}
+		if InUse(s, v) && !OnlyShared(v) && !lost(s, v) {
+			open = append(open, v)
+		}
+	}
 	if pool != "" && pool != LocalPool {
 		return sum
 	}
@@ -144,17 +153,15 @@ func ownDiskMiB(s State, namespace, pool string) uint64 {
 			if _, known := declared[g]; !known {
 				declared[g] = localDiskMiB(s, job, g)
 			}
-			mib -= min(mib, declared[g])
+			mib = max(mib-min(mib, declared[g]), snapshots[d.GetId()])
 		}
 		sum += mib
 	}
 	for d := range Retained(s, namespace) {
 		add(d, false)
 	}
-	for v := range s.Volumes(namespace) {
-		if InstanceOf(v) != nil && InUse(s, v) && !lost(s, v) {
-			add(AsRetained(v), true)
-		}
+	for _, v := range open {
+		add(AsRetained(v), true)
 	}
 	return sum
 }

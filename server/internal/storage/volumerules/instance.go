@@ -149,6 +149,11 @@ func AsRetained(v *berthv1.Volume) *berthv1.RetainedDisk {
 		CreateTime: i.GetAllocCreateTime(), ExpireTime: x.GetExpireTime(), Orphaned: i.GetOrphaned(), CopiedTo: i.GetCopiedTo(),
 		NodeId: v.GetNodeId(), NodeName: v.GetNodeName(), Pool: x.GetPool(),
 	}
+	if OnlyShared(v) {
+		for _, mib := range sharedUsage(v) {
+			d.Bytes += mib << 20
+		}
+	}
 	if v.GetNamespace() == tenancy.Retired("") {
 		d.Namespace = ""
 	}
@@ -177,7 +182,7 @@ func ErrInstanceVolume(v *berthv1.Volume) *problem.Error {
 }
 
 // checkInstanceChange replaces the checks of quotas and capacity. The job's admission has made those, and data
-// that exists must be recorded and moved even if it exceeds a limit.
+// that exists must be recorded and moved even if it exceeds a limit. Only a new snapshot needs room.
 func checkInstanceChange(s State, stored, next *berthv1.Volume) error {
 	if s.FeatureLevel() < DirectoryLevel {
 		return problem.New(problem.Unsupported, "", "the disks of jobs need feature level %d", DirectoryLevel).WithRemedy("upgrade all servers")
@@ -191,5 +196,5 @@ func checkInstanceChange(s State, stored, next *berthv1.Volume) error {
 			return problem.New(problem.Conflict, "alloc_id", "allocation %s may not open volume %s now", w.GetAllocId(), next.GetName())
 		}
 	}
-	return nil
+	return checkOwnSnapshot(s, stored, next)
 }

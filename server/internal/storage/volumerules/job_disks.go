@@ -217,6 +217,16 @@ func CheckJobDisks(s State, job, stored *berthv1.Job) error {
 			after[LocalPool] -= min(after[LocalPool], d.GetBytes()>>20)
 		}
 	}
+	for v := range s.Volumes(namespace) {
+		if len(InstanceOf(v).GetShared()) == 0 || InUse(s, v) {
+			continue
+		}
+		if d := claimedDisk(v); countsWithJob(s, job, d) && !countsWithJob(s, stored, d) {
+			for storage, mib := range sharedUsage(v) {
+				after[storage] -= min(after[storage], mib)
+			}
+		}
+	}
 	var total uint64
 	var err error
 	for _, pool := range slices.Sorted(maps.Keys(after)) {

@@ -41,7 +41,7 @@ func (m *Manager) settleInstances(ctx context.Context, job controller.Key) (_ ti
 				failure = cmp.Or(failure, err)
 			}
 		}
-		if x := next.GetState(); volumerules.Deleted(next) && (!volumerules.Deleted(v) || x.GetChargedMib() == 0 && !x.GetMissing()) {
+		if x := next.GetState(); volumerules.Deleted(next) && (!volumerules.Deleted(v) || volumerules.AsRetained(next).GetBytes() == 0 && !x.GetMissing()) {
 			m.Stat(ctx, next) // the recycle bin shows its size
 		}
 	}

@@ -49,7 +49,7 @@ func (m *Manager) surveyVolume(ctx context.Context, v *berthv1.Volume) (*berthv1
 	}
 	// The survey is outdated if the record has changed since the order, and only the leader can record it.
 	recorded := proto.Equal(next, v) || m.commit(ctx, &berthv1.PoolVolumeChanged{Volume: next, CheckRevision: v.GetModifyRevision()}) == nil
-	if scanning := (needsSizeCheck(v) && survey.GetListed() || volumerules.IsDirectory(v)) && result.GetUsedMib() == 0; recorded && !scanning {
+	if scanning := (needsSizeCheck(v) && survey.GetListed() || volumerules.IsDirectory(v) && !volumerules.OnlyShared(v)) && result.GetUsedMib() == 0; recorded && !scanning {
 		m.usage.surveyed.Store(v.GetState().GetId(), v.GetModifyRevision())
 	}
 	m.enforceSize(ctx, next, result.GetUsedMib())
@@ -134,6 +134,25 @@ func (m *Manager) ReserveCopy(ctx context.Context, v *berthv1.Volume) (release f
 		return nil, noSpaceFor("the temporary copy", v, err)
 	}
 	return release, nil
+}
+
+// ReserveOwnSnapshot reserves the space for a snapshot in the VM disks of an instance's volume. Call release when
+// the snapshot exists or has failed. It replaces the reservation by a measurement.
+func (m *Manager) ReserveOwnSnapshot(ctx context.Context, v *berthv1.Volume, memoryMiB uint64) (release func(), err error) {
+	survey, err := m.surveyVolume(ctx, v)
+	if err != nil {
+		return nil, problem.From(err)
+	}
+	mib := max(survey.GetSnapshotMib()+memoryMiB, 1)
+	m.copying.Store(v.GetState().GetId(), true)
+	if err := m.set(ctx, v, func(next *berthv1.Volume) { next.State.CopyMib += mib }); err != nil {
+		m.copying.Delete(v.GetState().GetId())
+		return nil, noSpaceFor("a snapshot", v, err)
+	}
+	return func() {
+		m.copying.Delete(v.GetState().GetId())
+		m.stat(context.WithoutCancel(ctx), v, probeTimeout) // otherwise the next survey does it
+	}, nil
 }
 
 // noSpaceFor names the copy of a volume that a quota or a pool has refused. It returns other errors as they are.

@@ -63,7 +63,7 @@ func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) { m.stat(ctx, v, 
 
 // stat reports whether the survey should be repeated soon, because a ready node could not be reached.
 func (m *Manager) stat(ctx context.Context, v *berthv1.Volume, timeout time.Duration) (retry bool) {
-	if v.GetStatus() != berthv1.Volume_ready || v.GetState().GetStandby() || volumerules.DefinitionOnly(v) || volumerules.OnlyShared(v) {
+	if v.GetStatus() != berthv1.Volume_ready || v.GetState().GetStandby() || volumerules.DefinitionOnly(v) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -147,7 +147,8 @@ func (m *Manager) pollUsage(ctx context.Context, _ struct{}) (time.Duration, err
 	for v := range view.Volumes("") {
 		ids[v.GetState().GetId()] = true
 		revision, _ := m.usage.surveyed.Load(v.GetState().GetId())
-		if v.GetSpec() != nil && (len(v.GetState().GetWriters()) > 0 || volumerules.IsDirectory(v) && storagekind.Oversize(v) || revision != v.GetModifyRevision()) && ctx.Err() == nil {
+		open := len(v.GetState().GetWriters()) > 0 || volumerules.OnlyShared(v) && volumerules.InUse(view, v)
+		if v.GetSpec() != nil && (open || volumerules.IsDirectory(v) && storagekind.Oversize(v) || revision != v.GetModifyRevision()) && ctx.Err() == nil {
 			group.Go(func() error { retry.CompareAndSwap(false, m.stat(ctx, v, probeTimeout)); return nil })
 		}
 	}
