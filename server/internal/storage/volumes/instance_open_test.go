@@ -122,7 +122,7 @@ func TestSharedDirectoriesBelongToTheirJob(t *testing.T) {
 	}
 	f.settle()
 	var destroyed []string
-	for _, o := range f.orders {
+	for _, o := range slices.DeleteFunc(f.orders, func(o *berthv1.VolumeOrder) bool { return o.GetAction() == berthv1.VolumeOrder_stat }) {
 		destroyed = append(destroyed, o.GetAction().String()+" "+volumerules.InstanceOf(o.GetAccess().GetVolume()).GetShared()[0].GetPath())
 	}
 	if want := []string{"destroy_shared " + own.GetInstance().GetShared()[0].GetPath()}; !slices.Equal(destroyed, want) || len(f.volumes()) != 1 {
