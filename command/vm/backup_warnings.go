@@ -45,5 +45,23 @@ func restoreWarnings(ctx context.Context, c *client.Client, ref *berthv1.BackupR
 			}
 		}
 	}
+	return append(warnings, skippedDisks(backup, job.GroupNamed(alloc.GetGroup()), ref.GetTask())...)
+}
+
+// skippedDisks warns about the disks of a backup, which may be nil, that the VM no longer has. task may be empty.
+func skippedDisks(backup *berthv1.Backup, g *berthv1.Group, task string) (warnings []string) {
+	present := g.DiskNames(task)
+	for _, t := range g.GetTasks() {
+		for _, d := range t.VolumeDisks() {
+			if task == "" || t.GetName() == task {
+				present = append(present, d.Name)
+			}
+		}
+	}
+	for _, d := range backup.GetDisks() {
+		if d.GetSettings() != nil && !slices.Contains(present, d.GetName()) {
+			warnings = append(warnings, fmt.Sprintf("disk %q of the backup is not restored, because the VM no longer has it; to get its data, restore the backup as a new VM", d.GetName()))
+		}
+	}
 	return warnings
 }

@@ -150,7 +150,25 @@ func storedVMBackup(ctx context.Context, a *cli.App, c *client.Client, name stri
 	if slices.ContainsFunc(found, func(other *berthv1.StoredBackup) bool { return other.GetName() != b.GetName() }) {
 		return nil, problem.New(problem.Conflict, "-backup", "several VMs named %q have backups", name).WithRemedy("choose an ID from %s", list)
 	}
+	if f.id() == "" {
+		bin, _ := c.Recycle.ListRetainedDisks(ctx, &berthv1.ListRetainedDisksRequest{}) // a restore needs no permission to list
+		if err := checkNotOfNamesake(b, name, bin.GetDisks()); err != nil {
+			return nil, err
+		}
+		a.Note("Using backup %s of %s.", b.GetId(), cli.LocalTime(b.GetCreateTime()))
+	}
 	return &berthv1.BackupRef{Machine: b.GetNamespace() + "/" + b.GetName(), Place: berthv1.TargetPlacePrefix + b.GetTarget(), Id: b.GetId()}, nil
+}
+
+// checkNotOfNamesake refuses a backup that is older than a deleted VM with the name, and so belongs to an earlier VM.
+func checkNotOfNamesake(b *berthv1.StoredBackup, name string, bin []*berthv1.RetainedDisk) error {
+	for _, d := range bin {
+		if d.GetVm() == name && d.GetCreateTime().AsTime().After(b.GetCreateTime().AsTime()) {
+			return problem.New(problem.Conflict, "-backup", "the VM that was last named %q has no backup: the newest, of %s, belongs to an earlier VM", name, cli.LocalTime(b.GetCreateTime())).
+				WithRemedy("omit -backup to recover it from the recycle bin, or select the earlier VM with -backup %s", b.GetId())
+		}
+	}
+	return nil
 }
 
 func vmTemplates(a *cli.App) *cobra.Command {
