@@ -200,14 +200,18 @@ func restoreVolume(ctx context.Context, a *cli.App, c *client.Client, ref *berth
 	if err != nil {
 		return err
 	}
-	recorded := true
+	var newest *berthv1.VolumeBackup
 	for _, b := range listed.GetBackups() {
 		if strings.HasPrefix(b.GetId(), ref.GetItem()) {
-			recorded = b.GetSettings() != nil
+			newest = b
 		}
 	}
+	recorded := newest == nil || newest.GetSettings() != nil
 	q.Spec.Restore, q.RestoreSettings, q.Decrypt = strings.TrimSuffix(ref.GetName()+"@"+ref.GetItem(), "@"), true, encryptionGiven && !q.GetSpec().GetEncrypted()
 	original, _ := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: ref.GetName()}) // the volume may be gone
+	if id := newest.GetVolumeId(); original != nil && id != "" && id != original.GetState().GetId() {
+		a.Warn([]string{fmt.Sprintf("backup %s of %s belongs to an earlier volume named %s, not to the current one", newest.GetId(), cli.LocalTime(newest.GetCreateTime()), ref.GetName())})
+	}
 	if !recorded && !encryptionGiven {
 		q.Spec.Encrypted = original.GetSpec().GetEncrypted()
 	}

@@ -46,7 +46,9 @@ func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolume
 		return s.describe(s.a.Volumes.UnpackForInstance(ctx, current, spec, node, q.GetDryRun()))
 	}
 	if err == nil && volumes.WantsDirectory(spec) {
-		err = checkUnsizedVolume(ctx, view, namespace)
+		if err = checkUnsizedVolume(ctx, view, namespace); err != nil && spec.GetRestore() != "" {
+			err = problem.From(err).WithRemedy("to restore the disks of a job, run the job first; otherwise %s", problem.From(err).Advice())
+		}
 	}
 	if err != nil {
 		return nil, err

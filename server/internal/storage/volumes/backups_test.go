@@ -36,6 +36,10 @@ func TestSelectBackup(t *testing.T) {
 			t.Errorf("%q of %d backups: got %v, %v; want %s", c.id, c.backups, b, err, c.want)
 		}
 	}
+	current.Spec, current.State.Instance = &berthv1.VolumeSpec{Restore: "db@a2"}, &berthv1.InstanceVolume{}
+	if b, err := selectBackup(all, "db", "", current); b.GetId() != "b1" {
+		t.Errorf("after a restore in place: got %v, %v", b, err)
+	}
 }
 
 func TestWithSettings(t *testing.T) {

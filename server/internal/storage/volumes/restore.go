@@ -148,6 +148,10 @@ func selectBackup(all []*berthv1.VolumeBackup, name, id string, current *berthv1
 	case len(all) > 1 && id != "":
 		return nil, problem.New(problem.Invalid, "id", "%q matches %d backups", id, len(all)).WithRemedy("use a longer prefix")
 	}
+	// A restore in place gives an instance a new volume, which continues the earlier one.
+	if newest := all[len(all)-1]; volumerules.InstanceOf(current) != nil && current.GetSpec().GetRestore() != "" && newest.GetVolumeId() == current.GetState().GetId() {
+		return newest, nil
+	}
 	var candidates []string
 	seen := map[string]bool{}
 	for _, b := range slices.Backward(all) {
@@ -161,7 +165,7 @@ func selectBackup(all []*berthv1.VolumeBackup, name, id string, current *berthv1
 	}
 	if len(candidates) > 1 {
 		return nil, problem.New(problem.Conflict, "id", "%d different volumes have backups under the name %s; the newest of each are %s", len(candidates), name, strings.Join(candidates, ", ")).
-			WithRemedy("select a backup with %s, or with %s", problem.Flag("id"), problem.Flag("from-backup").With(name+"@BACKUP"))
+			WithRemedy("select a backup with %s, or for a new volume as %s@BACKUP", problem.Flag("id"), name)
 	}
 	return all[len(all)-1], nil
 }
