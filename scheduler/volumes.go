@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"fmt"
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -50,7 +51,8 @@ func (r *nodeFinder) volumeRemedies() (remedies []string) {
 		case claim.GetNamespace() == "":
 			remedies = append(remedies, "no node has "+claim.Describe()+": add it to host_volumes in an agent's configuration")
 		default:
-			remedies = append(remedies, "no node has "+claim.Describe()+": run berth volume create -namespace "+claim.GetNamespace()+" "+claim.GetName())
+			remedies = append(remedies, fmt.Sprintf("no node has %s: if it was deleted, run berth volume restore %[2]s; for an empty one, run berth volume create %[2]s -size SIZE",
+				claim.Describe(), "-namespace "+claim.GetNamespace()+" "+claim.GetName()))
 		}
 	}
 	return append(remedies, r.poolRemedies()...)

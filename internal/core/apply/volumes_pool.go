@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -62,7 +63,7 @@ func (h volumes) planInPool(ctx context.Context, c *Change, p *Plan) error {
 		return err
 	}
 	if live == nil {
-		c.Warnings = append(c.Warnings, h.renamedFrom(ctx, c.ID)...)
+		c.Warnings = append(c.Warnings, h.earlierData(ctx, c.ID)...)
 	}
 	needs := []ID{{Kind: storagekind.StoragePool.Name, Name: m.GetPool()}}
 	if m.GetBackup() != nil {
@@ -85,11 +86,15 @@ func backupTargetOf(m *berthv1.VolumeManifest) ID {
 	return ID{Kind: storagekind.BackupTarget.Name, Name: cmp.Or(m.GetBackup().GetTarget(), "default")}
 }
 
-// renamedFrom warns that the data that had a new volume's name is now under another name.
-func (h volumes) renamedFrom(ctx context.Context, id ID) (warnings []string) {
+// earlierData warns that the data that had a new volume's name is now under another name, or in the recycle bin.
+func (h volumes) earlierData(ctx context.Context, id ID) (warnings []string) {
 	r, _ := h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: id.Namespace, Filter: fmt.Sprintf("state.former_name == %q", id.Name)})
 	for _, v := range r.GetVolumes() {
 		warnings = append(warnings, fmt.Sprintf("volume %s was renamed to %s, so this creates a new volume; to use the old data, change the name in the files", id.Name, v.GetName()))
+	}
+	r, _ = h.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{Namespace: id.Namespace, Prefix: id.Name, Deleted: true})
+	if slices.ContainsFunc(r.GetVolumes(), func(v *berthv1.Volume) bool { name, _, _ := strings.Cut(v.GetName(), "~"); return name == id.Name }) {
+		warnings = append(warnings, fmt.Sprintf("volume %s is in the recycle bin, so this creates a new volume; to use the old data, restore it first", id.Name))
 	}
 	return warnings
 }

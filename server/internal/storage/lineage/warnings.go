@@ -33,7 +33,7 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 			if !owned || d.GetDisk() != "" || d.GetCopiedTo() != "" || existing[instance{d.GetGroup(), d.GetIndex()}] {
 				continue
 			}
-			warnings = append(warnings, d.Instance()+" starts with empty disks; to restore its earlier disks, run berth recycle restore "+d.GetId())
+			warnings = append(warnings, fmt.Sprintf("%s starts with empty disks; to restore its earlier disks (%s), run berth recycle restore %s", d.Instance(), d.GetReason(), d.GetId()))
 		}
 	}
 	slices.Sort(warnings)
