@@ -993,6 +993,9 @@ type PlanJobResponse struct {
 	NextScheduled []*timestamppb.Timestamp `protobuf:"bytes,7,rep,name=next_scheduled,json=nextScheduled,proto3" json:"next_scheduled,omitempty"`
 	// The existing disks that new ones would replace. Such a version is refused without replace_disks.
 	ReplacedDisks []string `protobuf:"bytes,20,rep,name=replaced_disks,json=replacedDisks,proto3" json:"replaced_disks,omitempty"`
+	// For a batch job that would wait: when it is expected to start, and by when, as in QueuedJob.
+	ExpectedStart *timestamppb.Timestamp `protobuf:"bytes,21,opt,name=expected_start,json=expectedStart,proto3" json:"expected_start,omitempty"`
+	StartBy       *timestamppb.Timestamp `protobuf:"bytes,22,opt,name=start_by,json=startBy,proto3" json:"start_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1079,6 +1082,20 @@ func (x *PlanJobResponse) GetNextScheduled() []*timestamppb.Timestamp {
 func (x *PlanJobResponse) GetReplacedDisks() []string {
 	if x != nil {
 		return x.ReplacedDisks
+	}
+	return nil
+}
+
+func (x *PlanJobResponse) GetExpectedStart() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpectedStart
+	}
+	return nil
+}
+
+func (x *PlanJobResponse) GetStartBy() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartBy
 	}
 	return nil
 }
@@ -6417,7 +6434,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x1dberth/v1/cluster_backup.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x1aberth/v1/diagnostics.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x19berth/v1/job_health.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x13berth/v1/node.proto\x1a\x14berth/v1/power.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x15berth/v1/tunnel.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc4\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6504,7 +6521,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x04plan\x18\x8c\x01 \x01(\v2\x19.berth.v1.PlanJobResponseR\x04plan\"E\n" +
 	"\x0ePlanJobRequest\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x12\n" +
-	"\x04diff\x18\x02 \x01(\bR\x04diff\"\xc9\x02\n" +
+	"\x04diff\x18\x02 \x01(\bR\x04diff\"\xc3\x03\n" +
 	"\x0fPlanJobResponse\x12#\n" +
 	"\rspec_revision\x18\x01 \x01(\x04R\fspecRevision\x12.\n" +
 	"\x06groups\x18\x02 \x03(\v2\x16.berth.v1.GroupOutcomeR\x06groups\x12'\n" +
@@ -6513,7 +6530,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\achanges\x18\x05 \x01(\bR\achanges\x12\x18\n" +
 	"\arollout\x18\x06 \x03(\tR\arollout\x12A\n" +
 	"\x0enext_scheduled\x18\a \x03(\v2\x1a.google.protobuf.TimestampR\rnextScheduled\x12%\n" +
-	"\x0ereplaced_disks\x18\x14 \x03(\tR\rreplacedDisks\"\x9d\x01\n" +
+	"\x0ereplaced_disks\x18\x14 \x03(\tR\rreplacedDisks\x12A\n" +
+	"\x0eexpected_start\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\rexpectedStart\x125\n" +
+	"\bstart_by\x18\x16 \x01(\v2\x1a.google.protobuf.TimestampR\astartBy\"\x9d\x01\n" +
 	"\tFieldDiff\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.berth.v1.FieldDiff.KindR\x04kind\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -6972,13 +6991,15 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\tListFiles\x12\x1a.berth.v1.ListFilesRequest\x1a\x1b.berth.v1.ListFilesResponse\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/allocs/{alloc_id}/files\x12]\n" +
 	"\bStatFile\x12\x19.berth.v1.StatFileRequest\x1a\x12.berth.v1.FileInfo\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/stat\x12l\n" +
 	"\fGetDiskUsage\x12\x1d.berth.v1.GetDiskUsageRequest\x1a\x13.berth.v1.DiskUsage\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/allocs/{alloc_id}/disk-usage\x12`\n" +
-	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\xd8\a\n" +
+	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\x9a\t\n" +
 	"\vNodeService\x12W\n" +
 	"\tListNodes\x12\x1a.berth.v1.ListNodesRequest\x1a\x1b.berth.v1.ListNodesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/nodes\x12P\n" +
 	"\aGetNode\x12\x18.berth.v1.GetNodeRequest\x1a\x0e.berth.v1.Node\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/nodes/{node_id}\x12`\n" +
 	"\fGetNodeUsage\x12\x18.berth.v1.GetNodeRequest\x1a\x13.berth.v1.NodeUsage\"!\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/nodes/{node_id}/usage\x12\x8b\x01\n" +
 	"\x12SetNodeEligibility\x12#.berth.v1.SetNodeEligibilityRequest\x1a$.berth.v1.SetNodeEligibilityResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/nodes/{node_id}/eligibility\x12]\n" +
-	"\tDrainNode\x12\x1a.berth.v1.DrainNodeRequest\x1a\x0e.berth.v1.Node\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/nodes/{node_id}/drain\x12f\n" +
+	"\tDrainNode\x12\x1a.berth.v1.DrainNodeRequest\x1a\x0e.berth.v1.Node\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/nodes/{node_id}/drain\x12U\n" +
+	"\vGetTopology\x12\x1c.berth.v1.GetTopologyRequest\x1a\x12.berth.v1.Topology\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/topology\x12i\n" +
+	"\rSetNodePlaces\x12\x1e.berth.v1.SetNodePlacesRequest\x1a\x1f.berth.v1.SetNodePlacesResponse\"\x17\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/topology\x12f\n" +
 	"\rSetNodeTaints\x12\x1e.berth.v1.SetNodeTaintsRequest\x1a\x0e.berth.v1.Node\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/nodes/{node_id}/taints\x12\x93\x01\n" +
 	"\x13ClearNodeConditions\x12$.berth.v1.ClearNodeConditionsRequest\x1a%.berth.v1.ClearNodeConditionsResponse\"/\x82\xd3\xe4\x93\x02):\x01*\"$/v1/nodes/{node_id}/conditions/clear\x12k\n" +
 	"\x0fListCrashGroups\x12 .berth.v1.ListCrashGroupsRequest\x1a!.berth.v1.ListCrashGroupsResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/crashes\x12d\n" +
@@ -7174,41 +7195,45 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*StatFileRequest)(nil),                 // 133: berth.v1.StatFileRequest
 	(*GetDiskUsageRequest)(nil),             // 134: berth.v1.GetDiskUsageRequest
 	(*ReadFileRequest)(nil),                 // 135: berth.v1.ReadFileRequest
-	(*ClearNodeConditionsRequest)(nil),      // 136: berth.v1.ClearNodeConditionsRequest
-	(*ListCrashGroupsRequest)(nil),          // 137: berth.v1.ListCrashGroupsRequest
-	(*GetQueueRequest)(nil),                 // 138: berth.v1.GetQueueRequest
-	(*BackUpClusterRequest)(nil),            // 139: berth.v1.BackUpClusterRequest
-	(*RevealClusterPassphraseRequest)(nil),  // 140: berth.v1.RevealClusterPassphraseRequest
-	(*ListClusterBackupsRequest)(nil),       // 141: berth.v1.ListClusterBackupsRequest
-	(*ListMissingImageFilesRequest)(nil),    // 142: berth.v1.ListMissingImageFilesRequest
-	(*PlanRebalanceRequest)(nil),            // 143: berth.v1.PlanRebalanceRequest
-	(*CheckUpgradeRequest)(nil),             // 144: berth.v1.CheckUpgradeRequest
-	(*GetDiagnosticsRequest)(nil),           // 145: berth.v1.GetDiagnosticsRequest
-	(*RestartAllocResponse)(nil),            // 146: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),             // 147: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                        // 148: berth.v1.LogFrame
-	(*SetGuestLoginResponse)(nil),           // 149: berth.v1.SetGuestLoginResponse
-	(*ControlAllocResponse)(nil),            // 150: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),         // 151: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),                   // 152: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),      // 153: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),             // 154: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil),     // 155: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),               // 156: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                        // 157: berth.v1.FileInfo
-	(*DiskUsage)(nil),                       // 158: berth.v1.DiskUsage
-	(*FileChunk)(nil),                       // 159: berth.v1.FileChunk
-	(*NodeUsage)(nil),                       // 160: berth.v1.NodeUsage
-	(*ClearNodeConditionsResponse)(nil),     // 161: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),         // 162: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                           // 163: berth.v1.Queue
-	(*ClusterBackup)(nil),                   // 164: berth.v1.ClusterBackup
-	(*RevealClusterPassphraseResponse)(nil), // 165: berth.v1.RevealClusterPassphraseResponse
-	(*ListClusterBackupsResponse)(nil),      // 166: berth.v1.ListClusterBackupsResponse
-	(*ImageFiles)(nil),                      // 167: berth.v1.ImageFiles
-	(*RebalancePlan)(nil),                   // 168: berth.v1.RebalancePlan
-	(*UpgradeReport)(nil),                   // 169: berth.v1.UpgradeReport
-	(*Diagnostics)(nil),                     // 170: berth.v1.Diagnostics
+	(*GetTopologyRequest)(nil),              // 136: berth.v1.GetTopologyRequest
+	(*SetNodePlacesRequest)(nil),            // 137: berth.v1.SetNodePlacesRequest
+	(*ClearNodeConditionsRequest)(nil),      // 138: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),          // 139: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),                 // 140: berth.v1.GetQueueRequest
+	(*BackUpClusterRequest)(nil),            // 141: berth.v1.BackUpClusterRequest
+	(*RevealClusterPassphraseRequest)(nil),  // 142: berth.v1.RevealClusterPassphraseRequest
+	(*ListClusterBackupsRequest)(nil),       // 143: berth.v1.ListClusterBackupsRequest
+	(*ListMissingImageFilesRequest)(nil),    // 144: berth.v1.ListMissingImageFilesRequest
+	(*PlanRebalanceRequest)(nil),            // 145: berth.v1.PlanRebalanceRequest
+	(*CheckUpgradeRequest)(nil),             // 146: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),           // 147: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),            // 148: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),             // 149: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                        // 150: berth.v1.LogFrame
+	(*SetGuestLoginResponse)(nil),           // 151: berth.v1.SetGuestLoginResponse
+	(*ControlAllocResponse)(nil),            // 152: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),         // 153: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                   // 154: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),      // 155: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),             // 156: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil),     // 157: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),               // 158: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                        // 159: berth.v1.FileInfo
+	(*DiskUsage)(nil),                       // 160: berth.v1.DiskUsage
+	(*FileChunk)(nil),                       // 161: berth.v1.FileChunk
+	(*NodeUsage)(nil),                       // 162: berth.v1.NodeUsage
+	(*Topology)(nil),                        // 163: berth.v1.Topology
+	(*SetNodePlacesResponse)(nil),           // 164: berth.v1.SetNodePlacesResponse
+	(*ClearNodeConditionsResponse)(nil),     // 165: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),         // 166: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                           // 167: berth.v1.Queue
+	(*ClusterBackup)(nil),                   // 168: berth.v1.ClusterBackup
+	(*RevealClusterPassphraseResponse)(nil), // 169: berth.v1.RevealClusterPassphraseResponse
+	(*ListClusterBackupsResponse)(nil),      // 170: berth.v1.ListClusterBackupsResponse
+	(*ImageFiles)(nil),                      // 171: berth.v1.ImageFiles
+	(*RebalancePlan)(nil),                   // 172: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),                   // 173: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                     // 174: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -7227,229 +7252,235 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	95,  // 13: berth.v1.PlanJobResponse.groups:type_name -> berth.v1.GroupOutcome
 	10,  // 14: berth.v1.PlanJobResponse.diff:type_name -> berth.v1.FieldDiff
 	92,  // 15: berth.v1.PlanJobResponse.next_scheduled:type_name -> google.protobuf.Timestamp
-	0,   // 16: berth.v1.FieldDiff.kind:type_name -> berth.v1.FieldDiff.Kind
-	94,  // 17: berth.v1.ValidateJobRequest.job:type_name -> berth.v1.Job
-	96,  // 18: berth.v1.ValidateJobResponse.problems:type_name -> berth.v1.Problem
-	87,  // 19: berth.v1.ParseJobRequest.variables:type_name -> berth.v1.ParseJobRequest.VariablesEntry
-	88,  // 20: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
-	89,  // 21: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
-	97,  // 22: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
-	98,  // 23: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
-	89,  // 24: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
-	29,  // 25: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
-	94,  // 26: berth.v1.JobVersion.job:type_name -> berth.v1.Job
-	10,  // 27: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
-	89,  // 28: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
-	94,  // 29: berth.v1.JobStatus.job:type_name -> berth.v1.Job
-	4,   // 30: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
-	99,  // 31: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
-	100, // 32: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
-	92,  // 33: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
-	3,   // 34: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
-	93,  // 35: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
-	98,  // 36: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
-	101, // 37: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
-	89,  // 38: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
-	102, // 39: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
-	89,  // 40: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 41: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
-	103, // 42: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
-	89,  // 43: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
-	104, // 44: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
-	105, // 45: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
-	89,  // 46: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
-	89,  // 47: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
-	99,  // 48: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
-	89,  // 49: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 50: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
-	106, // 51: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
-	89,  // 52: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
-	107, // 53: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
-	107, // 54: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
-	108, // 55: berth.v1.NamespaceUsage.backup:type_name -> berth.v1.BackupPolicy
-	106, // 56: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
-	109, // 57: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
-	62,  // 58: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
-	62,  // 59: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
-	89,  // 60: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
-	110, // 61: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
-	76,  // 62: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
-	89,  // 63: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
-	92,  // 64: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
-	94,  // 65: berth.v1.Event.job:type_name -> berth.v1.Job
-	102, // 66: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
-	103, // 67: berth.v1.Event.node:type_name -> berth.v1.Node
-	99,  // 68: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
-	106, // 69: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
-	111, // 70: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
-	112, // 71: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
-	100, // 72: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
-	113, // 73: berth.v1.Event.variable:type_name -> berth.v1.Variable
-	114, // 74: berth.v1.Event.image:type_name -> berth.v1.Image
-	115, // 75: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	116, // 76: berth.v1.Event.machine:type_name -> berth.v1.Machine
-	117, // 77: berth.v1.Event.resource:type_name -> berth.v1.Resource
-	1,   // 78: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 79: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 80: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 81: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 82: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 83: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 84: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 85: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 86: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 87: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 88: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 89: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 90: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 91: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 92: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 93: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 94: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 95: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 96: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 97: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	118, // 98: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
-	35,  // 99: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	119, // 100: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	120, // 101: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	121, // 102: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	122, // 103: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	123, // 104: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	124, // 105: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
-	125, // 106: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
-	126, // 107: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	127, // 108: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	128, // 109: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	129, // 110: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	130, // 111: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	131, // 112: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	132, // 113: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	133, // 114: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	134, // 115: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	135, // 116: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 117: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 118: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 119: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 120: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 121: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 122: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	136, // 123: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	137, // 124: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 125: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 126: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 127: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	138, // 128: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 129: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 130: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 131: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 132: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 133: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 134: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 135: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 136: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 137: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 138: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	139, // 139: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
-	140, // 140: berth.v1.OperatorService.RevealClusterPassphrase:input_type -> berth.v1.RevealClusterPassphraseRequest
-	141, // 141: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
-	142, // 142: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
-	68,  // 143: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
-	70,  // 144: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 145: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	143, // 146: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	144, // 147: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	145, // 148: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 149: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 150: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 151: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 152: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 153: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 154: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 155: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 156: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 157: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 158: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 159: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 160: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 161: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 162: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 163: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 164: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 165: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 166: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 167: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 168: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 169: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 170: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 171: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 172: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 173: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 174: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 175: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 176: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
-	102, // 177: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	146, // 178: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	147, // 179: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	148, // 180: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	122, // 181: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	123, // 182: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	124, // 183: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
-	149, // 184: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
-	150, // 185: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	151, // 186: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	152, // 187: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	153, // 188: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	154, // 189: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	155, // 190: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	156, // 191: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	157, // 192: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	158, // 193: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	159, // 194: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 195: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 196: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	160, // 197: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 198: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 199: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	103, // 200: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	161, // 201: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	162, // 202: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 203: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 204: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 205: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	163, // 206: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 207: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 208: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 209: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 210: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 211: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 212: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 213: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 214: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 215: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 216: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	164, // 217: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
-	165, // 218: berth.v1.OperatorService.RevealClusterPassphrase:output_type -> berth.v1.RevealClusterPassphraseResponse
-	166, // 219: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
-	167, // 220: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
-	167, // 221: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
-	110, // 222: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	110, // 223: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	168, // 224: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	169, // 225: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	170, // 226: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 227: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 228: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 229: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 230: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 231: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 232: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 233: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	156, // [156:234] is the sub-list for method output_type
-	78,  // [78:156] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	92,  // 16: berth.v1.PlanJobResponse.expected_start:type_name -> google.protobuf.Timestamp
+	92,  // 17: berth.v1.PlanJobResponse.start_by:type_name -> google.protobuf.Timestamp
+	0,   // 18: berth.v1.FieldDiff.kind:type_name -> berth.v1.FieldDiff.Kind
+	94,  // 19: berth.v1.ValidateJobRequest.job:type_name -> berth.v1.Job
+	96,  // 20: berth.v1.ValidateJobResponse.problems:type_name -> berth.v1.Problem
+	87,  // 21: berth.v1.ParseJobRequest.variables:type_name -> berth.v1.ParseJobRequest.VariablesEntry
+	88,  // 22: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
+	89,  // 23: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
+	97,  // 24: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
+	98,  // 25: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
+	89,  // 26: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
+	29,  // 27: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
+	94,  // 28: berth.v1.JobVersion.job:type_name -> berth.v1.Job
+	10,  // 29: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
+	89,  // 30: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
+	94,  // 31: berth.v1.JobStatus.job:type_name -> berth.v1.Job
+	4,   // 32: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
+	99,  // 33: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
+	100, // 34: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
+	92,  // 35: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
+	3,   // 36: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
+	93,  // 37: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
+	98,  // 38: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
+	101, // 39: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
+	89,  // 40: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
+	102, // 41: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
+	89,  // 42: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
+	89,  // 43: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
+	103, // 44: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
+	89,  // 45: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
+	104, // 46: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
+	105, // 47: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
+	89,  // 48: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
+	89,  // 49: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
+	99,  // 50: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
+	89,  // 51: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
+	89,  // 52: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
+	106, // 53: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
+	89,  // 54: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
+	107, // 55: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
+	107, // 56: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
+	108, // 57: berth.v1.NamespaceUsage.backup:type_name -> berth.v1.BackupPolicy
+	106, // 58: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
+	109, // 59: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
+	62,  // 60: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
+	62,  // 61: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
+	89,  // 62: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
+	110, // 63: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
+	76,  // 64: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
+	89,  // 65: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
+	92,  // 66: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
+	94,  // 67: berth.v1.Event.job:type_name -> berth.v1.Job
+	102, // 68: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
+	103, // 69: berth.v1.Event.node:type_name -> berth.v1.Node
+	99,  // 70: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
+	106, // 71: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
+	111, // 72: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
+	112, // 73: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
+	100, // 74: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
+	113, // 75: berth.v1.Event.variable:type_name -> berth.v1.Variable
+	114, // 76: berth.v1.Event.image:type_name -> berth.v1.Image
+	115, // 77: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	116, // 78: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	117, // 79: berth.v1.Event.resource:type_name -> berth.v1.Resource
+	1,   // 80: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 81: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 82: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 83: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 84: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 85: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 86: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 87: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 88: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 89: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 90: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 91: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 92: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 93: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 94: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 95: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 96: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 97: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 98: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 99: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	118, // 100: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
+	35,  // 101: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	119, // 102: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	120, // 103: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	121, // 104: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	122, // 105: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	123, // 106: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	124, // 107: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
+	125, // 108: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
+	126, // 109: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	127, // 110: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	128, // 111: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	129, // 112: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	130, // 113: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	131, // 114: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	132, // 115: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	133, // 116: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	134, // 117: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	135, // 118: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 119: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 120: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 121: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 122: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 123: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	136, // 124: berth.v1.NodeService.GetTopology:input_type -> berth.v1.GetTopologyRequest
+	137, // 125: berth.v1.NodeService.SetNodePlaces:input_type -> berth.v1.SetNodePlacesRequest
+	45,  // 126: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	138, // 127: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	139, // 128: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	47,  // 129: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 130: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 131: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	140, // 132: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 133: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 134: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 135: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 136: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 137: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 138: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 139: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 140: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 141: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 142: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	141, // 143: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	142, // 144: berth.v1.OperatorService.RevealClusterPassphrase:input_type -> berth.v1.RevealClusterPassphraseRequest
+	143, // 145: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	144, // 146: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	68,  // 147: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	70,  // 148: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 149: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	145, // 150: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	146, // 151: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	147, // 152: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	72,  // 153: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 154: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 155: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 156: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 157: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 158: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 159: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 160: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	94,  // 161: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 162: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 163: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 164: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	94,  // 165: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 166: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 167: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 168: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 169: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 170: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 171: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 172: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	99,  // 173: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 174: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 175: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 176: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	102, // 177: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 178: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 179: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	102, // 180: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
+	102, // 181: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	148, // 182: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	149, // 183: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	150, // 184: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	122, // 185: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	123, // 186: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	124, // 187: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
+	151, // 188: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
+	152, // 189: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	153, // 190: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	154, // 191: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	155, // 192: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	156, // 193: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	157, // 194: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	158, // 195: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	159, // 196: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	160, // 197: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	161, // 198: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 199: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	103, // 200: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	162, // 201: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 202: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	103, // 203: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	163, // 204: berth.v1.NodeService.GetTopology:output_type -> berth.v1.Topology
+	164, // 205: berth.v1.NodeService.SetNodePlaces:output_type -> berth.v1.SetNodePlacesResponse
+	103, // 206: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	165, // 207: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	166, // 208: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	48,  // 209: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 210: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	99,  // 211: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	167, // 212: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 213: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	106, // 214: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 215: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	106, // 216: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 217: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 218: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 219: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 220: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 221: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 222: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	168, // 223: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	169, // 224: berth.v1.OperatorService.RevealClusterPassphrase:output_type -> berth.v1.RevealClusterPassphraseResponse
+	170, // 225: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	171, // 226: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	171, // 227: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	110, // 228: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	110, // 229: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	172, // 230: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	173, // 231: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	174, // 232: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	73,  // 233: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 234: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 235: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 236: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 237: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 238: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 239: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	160, // [160:240] is the sub-list for method output_type
+	80,  // [80:160] is the sub-list for method input_type
+	80,  // [80:80] is the sub-list for extension type_name
+	80,  // [80:80] is the sub-list for extension extendee
+	0,   // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }
@@ -7469,6 +7500,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_job_health_proto_init()
 	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
+	file_berth_v1_network_topology_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_power_proto_init()
 	file_berth_v1_problem_proto_init()

@@ -1727,6 +1727,8 @@ const (
 	NodeService_GetNodeUsage_FullMethodName        = "/berth.v1.NodeService/GetNodeUsage"
 	NodeService_SetNodeEligibility_FullMethodName  = "/berth.v1.NodeService/SetNodeEligibility"
 	NodeService_DrainNode_FullMethodName           = "/berth.v1.NodeService/DrainNode"
+	NodeService_GetTopology_FullMethodName         = "/berth.v1.NodeService/GetTopology"
+	NodeService_SetNodePlaces_FullMethodName       = "/berth.v1.NodeService/SetNodePlaces"
 	NodeService_SetNodeTaints_FullMethodName       = "/berth.v1.NodeService/SetNodeTaints"
 	NodeService_ClearNodeConditions_FullMethodName = "/berth.v1.NodeService/ClearNodeConditions"
 	NodeService_ListCrashGroups_FullMethodName     = "/berth.v1.NodeService/ListCrashGroups"
@@ -1749,6 +1751,10 @@ type NodeServiceClient interface {
 	SetNodeEligibility(ctx context.Context, in *SetNodeEligibilityRequest, opts ...grpc.CallOption) (*SetNodeEligibilityResponse, error)
 	// DrainNode starts or cancels a drain.
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*Node, error)
+	// GetTopology lists the nodes with their places in the network, their free GPUs and the jobs on them.
+	GetTopology(ctx context.Context, in *GetTopologyRequest, opts ...grpc.CallOption) (*Topology, error)
+	// SetNodePlaces sets the places of nodes in the network, all or none.
+	SetNodePlaces(ctx context.Context, in *SetNodePlacesRequest, opts ...grpc.CallOption) (*SetNodePlacesResponse, error)
 	// SetNodeTaints adds and removes operator taints, which apply in addition to the agent's.
 	SetNodeTaints(ctx context.Context, in *SetNodeTaintsRequest, opts ...grpc.CallOption) (*Node, error)
 	// ClearNodeConditions ends conditions that the node's agent raised from the kernel log.
@@ -1817,6 +1823,26 @@ func (c *nodeServiceClient) DrainNode(ctx context.Context, in *DrainNodeRequest,
 	return out, nil
 }
 
+func (c *nodeServiceClient) GetTopology(ctx context.Context, in *GetTopologyRequest, opts ...grpc.CallOption) (*Topology, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Topology)
+	err := c.cc.Invoke(ctx, NodeService_GetTopology_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) SetNodePlaces(ctx context.Context, in *SetNodePlacesRequest, opts ...grpc.CallOption) (*SetNodePlacesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetNodePlacesResponse)
+	err := c.cc.Invoke(ctx, NodeService_SetNodePlaces_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeServiceClient) SetNodeTaints(ctx context.Context, in *SetNodeTaintsRequest, opts ...grpc.CallOption) (*Node, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Node)
@@ -1873,6 +1899,10 @@ type NodeServiceServer interface {
 	SetNodeEligibility(context.Context, *SetNodeEligibilityRequest) (*SetNodeEligibilityResponse, error)
 	// DrainNode starts or cancels a drain.
 	DrainNode(context.Context, *DrainNodeRequest) (*Node, error)
+	// GetTopology lists the nodes with their places in the network, their free GPUs and the jobs on them.
+	GetTopology(context.Context, *GetTopologyRequest) (*Topology, error)
+	// SetNodePlaces sets the places of nodes in the network, all or none.
+	SetNodePlaces(context.Context, *SetNodePlacesRequest) (*SetNodePlacesResponse, error)
 	// SetNodeTaints adds and removes operator taints, which apply in addition to the agent's.
 	SetNodeTaints(context.Context, *SetNodeTaintsRequest) (*Node, error)
 	// ClearNodeConditions ends conditions that the node's agent raised from the kernel log.
@@ -1905,6 +1935,12 @@ func (UnimplementedNodeServiceServer) SetNodeEligibility(context.Context, *SetNo
 }
 func (UnimplementedNodeServiceServer) DrainNode(context.Context, *DrainNodeRequest) (*Node, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainNode not implemented")
+}
+func (UnimplementedNodeServiceServer) GetTopology(context.Context, *GetTopologyRequest) (*Topology, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetTopology not implemented")
+}
+func (UnimplementedNodeServiceServer) SetNodePlaces(context.Context, *SetNodePlacesRequest) (*SetNodePlacesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetNodePlaces not implemented")
 }
 func (UnimplementedNodeServiceServer) SetNodeTaints(context.Context, *SetNodeTaintsRequest) (*Node, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetNodeTaints not implemented")
@@ -2029,6 +2065,42 @@ func _NodeService_DrainNode_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NodeService_GetTopology_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetTopologyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).GetTopology(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_GetTopology_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).GetTopology(ctx, req.(*GetTopologyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_SetNodePlaces_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetNodePlacesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).SetNodePlaces(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_SetNodePlaces_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).SetNodePlaces(ctx, req.(*SetNodePlacesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _NodeService_SetNodeTaints_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetNodeTaintsRequest)
 	if err := dec(in); err != nil {
@@ -2127,6 +2199,14 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DrainNode",
 			Handler:    _NodeService_DrainNode_Handler,
+		},
+		{
+			MethodName: "GetTopology",
+			Handler:    _NodeService_GetTopology_Handler,
+		},
+		{
+			MethodName: "SetNodePlaces",
+			Handler:    _NodeService_SetNodePlaces_Handler,
 		},
 		{
 			MethodName: "SetNodeTaints",

@@ -262,7 +262,11 @@ type Job struct {
 	// The sizes of the VM disks that are not volumes, by "GROUP/TASK/DISK", in MiB. They count against the storage quota.
 	VmDiskMib map[string]uint64 `protobuf:"bytes,600,rep,name=vm_disk_mib,json=vmDiskMib,proto3" json:"vm_disk_mib,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Set while a policy warns that the job's GPUs are idle, and after it has stopped the job.
-	IdleGpus      *IdleGPUs `protobuf:"bytes,332,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
+	IdleGpus *IdleGPUs `protobuf:"bytes,332,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
+	// The job gets no new allocations until it is released. Set by sbatch --hold and scontrol hold.
+	Held bool `protobuf:"varint,610,opt,name=held,proto3" json:"held,omitempty"`
+	// The job gets no allocations before this time. Set by sbatch --begin.
+	BeginTime     *timestamppb.Timestamp `protobuf:"bytes,611,opt,name=begin_time,json=beginTime,proto3" json:"begin_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -706,6 +710,20 @@ func (x *Job) GetVmDiskMib() map[string]uint64 {
 func (x *Job) GetIdleGpus() *IdleGPUs {
 	if x != nil {
 		return x.IdleGpus
+	}
+	return nil
+}
+
+func (x *Job) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+func (x *Job) GetBeginTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BeginTime
 	}
 	return nil
 }
@@ -1829,6 +1847,8 @@ type Group struct {
 	// Servers set it for tenants and in projects. It has no effect on the host's network or a CNI network.
 	// It stays set when an operator changes the job. Operators can set it for other untrusted code.
 	EnforceEgress bool `protobuf:"varint,560,opt,name=enforce_egress,json=enforceEgress,proto3" json:"enforce_egress,omitempty"`
+	// How close together in the network the members of a gang must be.
+	Locality      *Locality `protobuf:"bytes,600,opt,name=locality,proto3" json:"locality,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2120,6 +2140,13 @@ func (x *Group) GetEnforceEgress() bool {
 		return x.EnforceEgress
 	}
 	return false
+}
+
+func (x *Group) GetLocality() *Locality {
+	if x != nil {
+		return x.Locality
+	}
+	return nil
 }
 
 // GroupDependency delays a group until another group of its job has started or completed.
@@ -3869,7 +3896,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd9\x18\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x19\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3963,7 +3990,12 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\vvm_disk_mib\x18\xd8\x04 \x03(\v2\x1c.berth.v1.Job.VmDiskMibEntryB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\tvmDiskMib\x12<\n" +
 	"\tidle_gpus\x18\xcc\x02 \x01(\v2\x12.berth.v1.IdleGPUsB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\bidleGpus\x1a7\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\bidleGpus\x12\x1f\n" +
+	"\x04held\x18\xe2\x04 \x01(\bB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\x04held\x12F\n" +
+	"\n" +
+	"begin_time\x18\xe3\x04 \x01(\v2\x1a.google.protobuf.TimestampB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\tbeginTime\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
@@ -4086,7 +4118,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\x0f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x10\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -4150,7 +4182,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\x05power\x18= \x01(\v2\x15.berth.v1.PowerPolicyB\x04\xf0\xe0\x18\x04R\x05power\x12+\n" +
 	"\x0euser_namespace\x18> \x01(\bB\x04\xf0\xe0\x18\x04R\ruserNamespace\x12'\n" +
 	"\fenforce_disk\x18? \x01(\bB\x04\xf0\xe0\x18\x04R\venforceDisk\x12,\n" +
-	"\x0eenforce_egress\x18\xb0\x04 \x01(\bB\x04\xf0\xe0\x18\x05R\renforceEgress\x1a7\n" +
+	"\x0eenforce_egress\x18\xb0\x04 \x01(\bB\x04\xf0\xe0\x18\x05R\renforceEgress\x125\n" +
+	"\blocality\x18\xd8\x04 \x01(\v2\x12.berth.v1.LocalityB\x04\xf0\xe0\x18\x05R\blocality\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
@@ -4425,9 +4458,10 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*BackupPolicy)(nil),          // 60: berth.v1.BackupPolicy
 	(*Mesh)(nil),                  // 61: berth.v1.Mesh
 	(*PowerPolicy)(nil),           // 62: berth.v1.PowerPolicy
-	(*VolumeSpec)(nil),            // 63: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 64: google.protobuf.Struct
-	(*Resources)(nil),             // 65: berth.v1.Resources
+	(*Locality)(nil),              // 63: berth.v1.Locality
+	(*VolumeSpec)(nil),            // 64: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 65: google.protobuf.Struct
+	(*Resources)(nil),             // 66: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,   // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -4457,87 +4491,89 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	52,  // 24: berth.v1.Job.modified_by:type_name -> berth.v1.Author
 	35,  // 25: berth.v1.Job.vm_disk_mib:type_name -> berth.v1.Job.VmDiskMibEntry
 	53,  // 26: berth.v1.Job.idle_gpus:type_name -> berth.v1.IdleGPUs
-	47,  // 27: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
-	49,  // 28: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	47,  // 29: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	47,  // 30: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	47,  // 31: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	47,  // 32: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	47,  // 33: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	54,  // 34: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
-	55,  // 35: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
-	56,  // 36: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
-	47,  // 37: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
-	47,  // 38: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
-	47,  // 39: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
-	47,  // 40: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
-	47,  // 41: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
-	49,  // 42: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	57,  // 43: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
-	47,  // 44: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	36,  // 45: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	58,  // 46: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	43,  // 47: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	44,  // 48: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	45,  // 49: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	26,  // 50: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	27,  // 51: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	28,  // 52: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	29,  // 53: berth.v1.Group.network:type_name -> berth.v1.Network
-	20,  // 54: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	37,  // 55: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	46,  // 56: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19,  // 57: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,   // 58: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	59,  // 59: berth.v1.Group.services:type_name -> berth.v1.Service
-	12,  // 60: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10,  // 61: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	47,  // 62: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17,  // 63: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16,  // 64: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,   // 65: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	60,  // 66: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	61,  // 67: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	62,  // 68: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
-	63,  // 69: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	64,  // 70: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	38,  // 71: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	65,  // 72: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	43,  // 73: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	47,  // 74: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26,  // 75: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33,  // 76: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	39,  // 77: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23,  // 78: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	47,  // 79: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24,  // 80: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25,  // 81: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18,  // 82: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22,  // 83: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21,  // 84: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	47,  // 85: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	47,  // 86: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	40,  // 87: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	41,  // 88: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	47,  // 89: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	47,  // 90: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	47,  // 91: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	47,  // 92: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	47,  // 93: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	47,  // 94: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	47,  // 95: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	47,  // 96: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	47,  // 97: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	47,  // 98: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32,  // 99: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31,  // 100: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	42,  // 101: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30,  // 102: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	103, // [103:103] is the sub-list for method output_type
-	103, // [103:103] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	49,  // 27: berth.v1.Job.begin_time:type_name -> google.protobuf.Timestamp
+	47,  // 28: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
+	49,  // 29: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	47,  // 30: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	47,  // 31: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 32: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	47,  // 33: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	47,  // 34: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	54,  // 35: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
+	55,  // 36: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
+	56,  // 37: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
+	47,  // 38: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
+	47,  // 39: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
+	47,  // 40: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
+	47,  // 41: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
+	47,  // 42: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
+	49,  // 43: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	57,  // 44: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	47,  // 45: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	36,  // 46: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	58,  // 47: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	43,  // 48: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	44,  // 49: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	45,  // 50: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	26,  // 51: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	27,  // 52: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	28,  // 53: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	29,  // 54: berth.v1.Group.network:type_name -> berth.v1.Network
+	20,  // 55: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	37,  // 56: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	46,  // 57: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19,  // 58: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,   // 59: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	59,  // 60: berth.v1.Group.services:type_name -> berth.v1.Service
+	12,  // 61: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10,  // 62: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	47,  // 63: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17,  // 64: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16,  // 65: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,   // 66: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	60,  // 67: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	61,  // 68: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	62,  // 69: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
+	63,  // 70: berth.v1.Group.locality:type_name -> berth.v1.Locality
+	64,  // 71: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	65,  // 72: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	38,  // 73: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	66,  // 74: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	43,  // 75: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	47,  // 76: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26,  // 77: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33,  // 78: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	39,  // 79: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23,  // 80: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	47,  // 81: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24,  // 82: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25,  // 83: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18,  // 84: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22,  // 85: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21,  // 86: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	47,  // 87: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 88: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	40,  // 89: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	41,  // 90: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	47,  // 91: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	47,  // 92: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	47,  // 93: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 94: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 95: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 96: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 97: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 98: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 99: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	47,  // 100: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32,  // 101: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31,  // 102: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	42,  // 103: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30,  // 104: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	105, // [105:105] is the sub-list for method output_type
+	105, // [105:105] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4550,6 +4586,7 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_idle_gpu_proto_init()
 	file_berth_v1_interactive_proto_init()
 	file_berth_v1_mesh_proto_init()
+	file_berth_v1_network_topology_proto_init()
 	file_berth_v1_power_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_scaling_proto_init()

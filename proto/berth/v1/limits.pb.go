@@ -11,6 +11,7 @@ package berthv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -86,8 +87,18 @@ type Limits struct {
 	MaxImageStorageMib *uint64 `protobuf:"varint,170,opt,name=max_image_storage_mib,json=maxImageStorageMib,proto3,oneof" json:"max_image_storage_mib,omitempty"`
 	// Sum of the quotas of the namespace's buckets. Default: max_share_percent of Ceph's capacity.
 	MaxBucketStorageMib *uint64 `protobuf:"varint,180,opt,name=max_bucket_storage_mib,json=maxBucketStorageMib,proto3,oneof" json:"max_bucket_storage_mib,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The max_run_time of batch jobs that set none. Default: max_run_time.
+	DefaultRunTime *durationpb.Duration `protobuf:"bytes,600,opt,name=default_run_time,json=defaultRunTime,proto3" json:"default_run_time,omitempty"`
+	// Longest max_run_time of a batch job.
+	MaxRunTime *durationpb.Duration `protobuf:"bytes,601,opt,name=max_run_time,json=maxRunTime,proto3" json:"max_run_time,omitempty"`
+	// Most batch jobs that one user may have running in the namespace. Further jobs wait.
+	MaxUserJobs *uint32 `protobuf:"varint,602,opt,name=max_user_jobs,json=maxUserJobs,proto3,oneof" json:"max_user_jobs,omitempty"`
+	// Most CPUs and GPUs that the running batch jobs of one user may hold in the namespace.
+	MaxUserCpus *uint32 `protobuf:"varint,603,opt,name=max_user_cpus,json=maxUserCpus,proto3,oneof" json:"max_user_cpus,omitempty"`
+	// See max_user_cpus.
+	MaxUserGpus   *uint32 `protobuf:"varint,604,opt,name=max_user_gpus,json=maxUserGpus,proto3,oneof" json:"max_user_gpus,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -281,11 +292,46 @@ func (x *Limits) GetMaxBucketStorageMib() uint64 {
 	return 0
 }
 
+func (x *Limits) GetDefaultRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.DefaultRunTime
+	}
+	return nil
+}
+
+func (x *Limits) GetMaxRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.MaxRunTime
+	}
+	return nil
+}
+
+func (x *Limits) GetMaxUserJobs() uint32 {
+	if x != nil && x.MaxUserJobs != nil {
+		return *x.MaxUserJobs
+	}
+	return 0
+}
+
+func (x *Limits) GetMaxUserCpus() uint32 {
+	if x != nil && x.MaxUserCpus != nil {
+		return *x.MaxUserCpus
+	}
+	return 0
+}
+
+func (x *Limits) GetMaxUserGpus() uint32 {
+	if x != nil && x.MaxUserGpus != nil {
+		return *x.MaxUserGpus
+	}
+	return 0
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xb2\v\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\x88\x0e\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12/\n" +
@@ -317,7 +363,13 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\x15max_image_storage_mib\x18\xaa\x01 \x01(\x04B\x19\xea\xe0\x18\x15\n" +
 	"\x11max_image_storage\x10\x01H\rR\x12maxImageStorageMib\x88\x01\x01\x12Y\n" +
 	"\x16max_bucket_storage_mib\x18\xb4\x01 \x01(\x04B\x1e\xea\xe0\x18\x16\n" +
-	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\x0eR\x13maxBucketStorageMib\x88\x01\x01\x1a;\n" +
+	"\x12max_bucket_storage\x10\x01\xf0\xe0\x18\x04H\x0eR\x13maxBucketStorageMib\x88\x01\x01\x12J\n" +
+	"\x10default_run_time\x18\xd8\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x05R\x0edefaultRunTime\x12B\n" +
+	"\fmax_run_time\x18\xd9\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x05R\n" +
+	"maxRunTime\x12.\n" +
+	"\rmax_user_jobs\x18\xda\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x0fR\vmaxUserJobs\x88\x01\x01\x12.\n" +
+	"\rmax_user_cpus\x18\xdb\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x10R\vmaxUserCpus\x88\x01\x01\x12.\n" +
+	"\rmax_user_gpus\x18\xdc\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x11R\vmaxUserGpus\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -337,7 +389,10 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\v_host_usersB\x0e\n" +
 	"\f_best_effortB\x18\n" +
 	"\x16_max_image_storage_mibB\x19\n" +
-	"\x17_max_bucket_storage_mibB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x17_max_bucket_storage_mibB\x10\n" +
+	"\x0e_max_user_jobsB\x10\n" +
+	"\x0e_max_user_cpusB\x10\n" +
+	"\x0e_max_user_gpusB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once
@@ -353,16 +408,19 @@ func file_berth_v1_limits_proto_rawDescGZIP() []byte {
 
 var file_berth_v1_limits_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_berth_v1_limits_proto_goTypes = []any{
-	(*Limits)(nil), // 0: berth.v1.Limits
-	nil,            // 1: berth.v1.Limits.MaxCountEntry
+	(*Limits)(nil),              // 0: berth.v1.Limits
+	nil,                         // 1: berth.v1.Limits.MaxCountEntry
+	(*durationpb.Duration)(nil), // 2: google.protobuf.Duration
 }
 var file_berth_v1_limits_proto_depIdxs = []int32{
 	1, // 0: berth.v1.Limits.max_count:type_name -> berth.v1.Limits.MaxCountEntry
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 1: berth.v1.Limits.default_run_time:type_name -> google.protobuf.Duration
+	2, // 2: berth.v1.Limits.max_run_time:type_name -> google.protobuf.Duration
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_limits_proto_init() }

@@ -241,7 +241,9 @@ type Node struct {
 	// Capacity for best-effort work. The leader sets it from measurements, after a large change.
 	BestEffort *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
 	// State of the BGP speakers, VPN tunnels and NAT64 gateways on the node.
-	Sites         []*SiteReport `protobuf:"bytes,260,rep,name=sites,proto3" json:"sites,omitempty"`
+	Sites []*SiteReport `protobuf:"bytes,260,rep,name=sites,proto3" json:"sites,omitempty"`
+	// The place in the network that an operator has set. It survives re-registration.
+	OperatorPlace *NodePlace `protobuf:"bytes,600,opt,name=operator_place,json=operatorPlace,proto3" json:"operator_place,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,6 +540,13 @@ func (x *Node) GetBestEffort() *BestEffortOffer {
 func (x *Node) GetSites() []*SiteReport {
 	if x != nil {
 		return x.Sites
+	}
+	return nil
+}
+
+func (x *Node) GetOperatorPlace() *NodePlace {
+	if x != nil {
+		return x.OperatorPlace
 	}
 	return nil
 }
@@ -2042,7 +2051,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x92\x0f\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x0f\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -2090,7 +2099,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x12unknown_conditions\x18f \x03(\v2\x17.berth.v1.NodeConditionR\x11unknownConditions\x12;\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortOfferR\n" +
 	"bestEffort\x12+\n" +
-	"\x05sites\x18\x84\x02 \x03(\v2\x14.berth.v1.SiteReportR\x05sites\x1a=\n" +
+	"\x05sites\x18\x84\x02 \x03(\v2\x14.berth.v1.SiteReportR\x05sites\x12;\n" +
+	"\x0eoperator_place\x18\xd8\x04 \x01(\v2\x13.berth.v1.NodePlaceR\roperatorPlace\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -2319,9 +2329,10 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*NodeCrash)(nil),             // 30: berth.v1.NodeCrash
 	(*BestEffortOffer)(nil),       // 31: berth.v1.BestEffortOffer
 	(*SiteReport)(nil),            // 32: berth.v1.SiteReport
-	(*Hugepages)(nil),             // 33: berth.v1.Hugepages
-	(*VMHost)(nil),                // 34: berth.v1.VMHost
-	(*Alloc)(nil),                 // 35: berth.v1.Alloc
+	(*NodePlace)(nil),             // 33: berth.v1.NodePlace
+	(*Hugepages)(nil),             // 34: berth.v1.Hugepages
+	(*VMHost)(nil),                // 35: berth.v1.VMHost
+	(*Alloc)(nil),                 // 36: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2345,31 +2356,32 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	29, // 18: berth.v1.Node.unknown_conditions:type_name -> berth.v1.NodeCondition
 	31, // 19: berth.v1.Node.best_effort:type_name -> berth.v1.BestEffortOffer
 	32, // 20: berth.v1.Node.sites:type_name -> berth.v1.SiteReport
-	24, // 21: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	24, // 22: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	24, // 23: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 24: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	9,  // 25: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	11, // 26: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	13, // 27: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	14, // 28: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	8,  // 29: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	33, // 30: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	10, // 31: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	22, // 32: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	12, // 33: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	23, // 34: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	34, // 35: berth.v1.DriverInfo.vm_host:type_name -> berth.v1.VMHost
-	3,  // 36: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	17, // 37: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	18, // 38: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	35, // 39: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	33, // 40: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	33, // 21: berth.v1.Node.operator_place:type_name -> berth.v1.NodePlace
+	24, // 22: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	24, // 23: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	24, // 24: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 25: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	9,  // 26: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	11, // 27: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	13, // 28: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	14, // 29: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	8,  // 30: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	34, // 31: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	10, // 32: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	22, // 33: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	12, // 34: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	23, // 35: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	35, // 36: berth.v1.DriverInfo.vm_host:type_name -> berth.v1.VMHost
+	3,  // 37: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	17, // 38: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	18, // 39: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	36, // 40: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	34, // 41: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2379,6 +2391,7 @@ func file_berth_v1_node_proto_init() {
 	}
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_condition_proto_init()
+	file_berth_v1_network_topology_proto_init()
 	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_node_pool_proto_init()
 	file_berth_v1_recycle_proto_init()

@@ -39,8 +39,21 @@ type NodePoolPolicy struct {
 	// use the
 	// host's network, because a task could pass them an open directory.
 	SharedDirectories []string `protobuf:"bytes,3,rep,name=shared_directories,json=sharedDirectories,proto3" json:"shared_directories,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The max_run_time of batch jobs that set none. Default: max_run_time.
+	DefaultRunTime *durationpb.Duration `protobuf:"bytes,4,opt,name=default_run_time,json=defaultRunTime,proto3" json:"default_run_time,omitempty"`
+	// Longest max_run_time of a batch job.
+	MaxRunTime *durationpb.Duration `protobuf:"bytes,5,opt,name=max_run_time,json=maxRunTime,proto3" json:"max_run_time,omitempty"`
+	// Most batch jobs that one user may have running in the pool. Further jobs wait.
+	MaxUserJobs uint32 `protobuf:"varint,6,opt,name=max_user_jobs,json=maxUserJobs,proto3" json:"max_user_jobs,omitempty"`
+	// Most CPUs and GPUs that the running batch jobs of one user may hold in the pool.
+	MaxUserCpus uint32 `protobuf:"varint,7,opt,name=max_user_cpus,json=maxUserCpus,proto3" json:"max_user_cpus,omitempty"`
+	// See max_user_cpus.
+	MaxUserGpus uint32 `protobuf:"varint,8,opt,name=max_user_gpus,json=maxUserGpus,proto3" json:"max_user_gpus,omitempty"`
+	// The site's own names in sbatch --gres, and what they select. A value is a kind of device, or "gpu:" and a part of a
+	// model's name. "gpu:fast" = "gpu:H100" defines a GPU type.
+	Gres          map[string]string `protobuf:"bytes,9,rep,name=gres,proto3" json:"gres,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodePoolPolicy) Reset() {
@@ -90,6 +103,48 @@ func (x *NodePoolPolicy) GetBestEffort() *BestEffortPolicy {
 func (x *NodePoolPolicy) GetSharedDirectories() []string {
 	if x != nil {
 		return x.SharedDirectories
+	}
+	return nil
+}
+
+func (x *NodePoolPolicy) GetDefaultRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.DefaultRunTime
+	}
+	return nil
+}
+
+func (x *NodePoolPolicy) GetMaxRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.MaxRunTime
+	}
+	return nil
+}
+
+func (x *NodePoolPolicy) GetMaxUserJobs() uint32 {
+	if x != nil {
+		return x.MaxUserJobs
+	}
+	return 0
+}
+
+func (x *NodePoolPolicy) GetMaxUserCpus() uint32 {
+	if x != nil {
+		return x.MaxUserCpus
+	}
+	return 0
+}
+
+func (x *NodePoolPolicy) GetMaxUserGpus() uint32 {
+	if x != nil {
+		return x.MaxUserGpus
+	}
+	return 0
+}
+
+func (x *NodePoolPolicy) GetGres() map[string]string {
+	if x != nil {
+		return x.Gres
 	}
 	return nil
 }
@@ -361,13 +416,23 @@ var File_berth_v1_node_pool_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_pool_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/node_pool.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xa4\x01\n" +
+	"\x18berth/v1/node_pool.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xa7\x04\n" +
 	"\x0eNodePoolPolicy\x12 \n" +
 	"\fvm_cpu_ratio\x18\x01 \x01(\x01R\n" +
 	"vmCpuRatio\x12;\n" +
 	"\vbest_effort\x18\x02 \x01(\v2\x1a.berth.v1.BestEffortPolicyR\n" +
 	"bestEffort\x123\n" +
-	"\x12shared_directories\x18\x03 \x03(\tB\x04\xf0\xe0\x18\x04R\x11sharedDirectories\"\xf9\x02\n" +
+	"\x12shared_directories\x18\x03 \x03(\tB\x04\xf0\xe0\x18\x04R\x11sharedDirectories\x12I\n" +
+	"\x10default_run_time\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x05R\x0edefaultRunTime\x12A\n" +
+	"\fmax_run_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x05R\n" +
+	"maxRunTime\x12(\n" +
+	"\rmax_user_jobs\x18\x06 \x01(\rB\x04\xf0\xe0\x18\x05R\vmaxUserJobs\x12(\n" +
+	"\rmax_user_cpus\x18\a \x01(\rB\x04\xf0\xe0\x18\x05R\vmaxUserCpus\x12(\n" +
+	"\rmax_user_gpus\x18\b \x01(\rB\x04\xf0\xe0\x18\x05R\vmaxUserGpus\x12<\n" +
+	"\x04gres\x18\t \x03(\v2\".berth.v1.NodePoolPolicy.GresEntryB\x04\xf0\xe0\x18\x05R\x04gres\x1a7\n" +
+	"\tGresEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x02\n" +
 	"\x10BestEffortPolicy\x12-\n" +
 	"\vcpu_percent\x18\x01 \x01(\rB\f\xea\xe0\x18\b:\x0290@\x01HdR\n" +
 	"cpuPercent\x123\n" +
@@ -402,26 +467,30 @@ func file_berth_v1_node_pool_proto_rawDescGZIP() []byte {
 	return file_berth_v1_node_pool_proto_rawDescData
 }
 
-var file_berth_v1_node_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_berth_v1_node_pool_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_berth_v1_node_pool_proto_goTypes = []any{
 	(*NodePoolPolicy)(nil),          // 0: berth.v1.NodePoolPolicy
 	(*BestEffortPolicy)(nil),        // 1: berth.v1.BestEffortPolicy
 	(*BestEffortOffer)(nil),         // 2: berth.v1.BestEffortOffer
 	(*BestEffortOffersChanged)(nil), // 3: berth.v1.BestEffortOffersChanged
 	(*NodeOffer)(nil),               // 4: berth.v1.NodeOffer
-	(*durationpb.Duration)(nil),     // 5: google.protobuf.Duration
+	nil,                             // 5: berth.v1.NodePoolPolicy.GresEntry
+	(*durationpb.Duration)(nil),     // 6: google.protobuf.Duration
 }
 var file_berth_v1_node_pool_proto_depIdxs = []int32{
 	1, // 0: berth.v1.NodePoolPolicy.best_effort:type_name -> berth.v1.BestEffortPolicy
-	5, // 1: berth.v1.BestEffortPolicy.window:type_name -> google.protobuf.Duration
-	5, // 2: berth.v1.BestEffortPolicy.evict_after:type_name -> google.protobuf.Duration
-	4, // 3: berth.v1.BestEffortOffersChanged.offers:type_name -> berth.v1.NodeOffer
-	2, // 4: berth.v1.NodeOffer.offer:type_name -> berth.v1.BestEffortOffer
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	6, // 1: berth.v1.NodePoolPolicy.default_run_time:type_name -> google.protobuf.Duration
+	6, // 2: berth.v1.NodePoolPolicy.max_run_time:type_name -> google.protobuf.Duration
+	5, // 3: berth.v1.NodePoolPolicy.gres:type_name -> berth.v1.NodePoolPolicy.GresEntry
+	6, // 4: berth.v1.BestEffortPolicy.window:type_name -> google.protobuf.Duration
+	6, // 5: berth.v1.BestEffortPolicy.evict_after:type_name -> google.protobuf.Duration
+	4, // 6: berth.v1.BestEffortOffersChanged.offers:type_name -> berth.v1.NodeOffer
+	2, // 7: berth.v1.NodeOffer.offer:type_name -> berth.v1.BestEffortOffer
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_pool_proto_init() }
@@ -436,7 +505,7 @@ func file_berth_v1_node_pool_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_node_pool_proto_rawDesc), len(file_berth_v1_node_pool_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -40,6 +40,12 @@ const (
 	QueuedJob_unschedulable QueuedJob_Reason = 5
 	// Scheduling is paused.
 	QueuedJob_paused QueuedJob_Reason = 6
+	// The job's user has reached a cap of the namespace or the node pool.
+	QueuedJob_user_limit QueuedJob_Reason = 7
+	// The job is held until it is released.
+	QueuedJob_held QueuedJob_Reason = 8
+	// The job's begin time has not come.
+	QueuedJob_begin_time QueuedJob_Reason = 9
 )
 
 // Enum value maps for QueuedJob_Reason.
@@ -52,6 +58,9 @@ var (
 		4: "quota",
 		5: "unschedulable",
 		6: "paused",
+		7: "user_limit",
+		8: "held",
+		9: "begin_time",
 	}
 	QueuedJob_Reason_value = map[string]int32{
 		"capacity":      0,
@@ -61,6 +70,9 @@ var (
 		"quota":         4,
 		"unschedulable": 5,
 		"paused":        6,
+		"user_limit":    7,
+		"held":          8,
+		"begin_time":    9,
 	}
 )
 
@@ -161,6 +173,8 @@ type GetQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Maximum number of jobs, at most 10000. Default: 1000.
 	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Only this job.
+	Job string `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
 	// Namespace; empty: "default". "*" selects all that the caller may read.
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -202,6 +216,13 @@ func (x *GetQueueRequest) GetLimit() uint32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *GetQueueRequest) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
 }
 
 func (x *GetQueueRequest) GetNamespace() string {
@@ -321,14 +342,18 @@ type QueuedJob struct {
 	Detail string `protobuf:"bytes,9,opt,name=detail,proto3" json:"detail,omitempty"`
 	// Names of the nodes on which capacity is held for the job, at most 16.
 	HeldNodes []string `protobuf:"bytes,10,rep,name=held_nodes,json=heldNodes,proto3" json:"held_nodes,omitempty"`
-	// Time by which the held capacity is free. Set if every allocation in the way has a max_run_time.
+	// When the job starts if all jobs run to their max_run_time and no new job goes ahead of it. Absent: no limit bounds it.
 	StartBy *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=start_by,json=startBy,proto3" json:"start_by,omitempty"`
 	// The job's max_run_time.
 	MaxRunTime *durationpb.Duration `protobuf:"bytes,12,opt,name=max_run_time,json=maxRunTime,proto3" json:"max_run_time,omitempty"`
 	// The rule that puts the job behind the previous one in the whole queue.
 	Rule QueuedJob_Rule `protobuf:"varint,13,opt,name=rule,proto3,enum=berth.v1.QueuedJob_Rule" json:"rule,omitempty"`
 	// The user that the job is charged to, if any.
-	User          *Author `protobuf:"bytes,14,opt,name=user,proto3" json:"user,omitempty"`
+	User *Author `protobuf:"bytes,14,opt,name=user,proto3" json:"user,omitempty"`
+	// When the job is expected to start, given how long similar jobs have run. Absent: unknown.
+	ExpectedStart *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=expected_start,json=expectedStart,proto3" json:"expected_start,omitempty"`
+	// Human-readable changes that would start the job sooner. Set only if the request names the job.
+	Sooner        []string `protobuf:"bytes,16,rep,name=sooner,proto3" json:"sooner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +482,20 @@ func (x *QueuedJob) GetRule() QueuedJob_Rule {
 func (x *QueuedJob) GetUser() *Author {
 	if x != nil {
 		return x.User
+	}
+	return nil
+}
+
+func (x *QueuedJob) GetExpectedStart() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpectedStart
+	}
+	return nil
+}
+
+func (x *QueuedJob) GetSooner() []string {
+	if x != nil {
+		return x.Sooner
 	}
 	return nil
 }
@@ -662,9 +701,10 @@ var File_berth_v1_queue_proto protoreflect.FileDescriptor
 
 const file_berth_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/queue.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x18berth/v1/namespace.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"E\n" +
+	"\x14berth/v1/queue.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x18berth/v1/namespace.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"W\n" +
 	"\x0fGetQueueRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1c\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x10\n" +
+	"\x03job\x18\x02 \x01(\tR\x03job\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\x8f\x02\n" +
 	"\x05Queue\x12'\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x13.berth.v1.QueuedJobR\x04jobs\x12\x14\n" +
@@ -673,7 +713,7 @@ const file_berth_v1_queue_proto_rawDesc = "" +
 	"fair_share\x18\x03 \x01(\bR\tfairShare\x120\n" +
 	"\x06shares\x18\x04 \x03(\v2\x18.berth.v1.NamespaceShareR\x06shares\x126\n" +
 	"\thalf_life\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\bhalfLife\x12>\n" +
-	"\rpast_use_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vpastUseTime\"\xe4\x05\n" +
+	"\rpast_use_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vpastUseTime\"\xea\x06\n" +
 	"\tQueuedJob\x12\x1a\n" +
 	"\bposition\x18\x01 \x01(\rR\bposition\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -692,7 +732,9 @@ const file_berth_v1_queue_proto_rawDesc = "" +
 	"\fmax_run_time\x18\f \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"maxRunTime\x12,\n" +
 	"\x04rule\x18\r \x01(\x0e2\x18.berth.v1.QueuedJob.RuleR\x04rule\x12$\n" +
-	"\x04user\x18\x0e \x01(\v2\x10.berth.v1.AuthorR\x04user\"g\n" +
+	"\x04user\x18\x0e \x01(\v2\x10.berth.v1.AuthorR\x04user\x12A\n" +
+	"\x0eexpected_start\x18\x0f \x01(\v2\x1a.google.protobuf.TimestampR\rexpectedStart\x12\x16\n" +
+	"\x06sooner\x18\x10 \x03(\tR\x06sooner\"\x91\x01\n" +
 	"\x06Reason\x12\f\n" +
 	"\bcapacity\x10\x00\x12\v\n" +
 	"\aholding\x10\x01\x12\n" +
@@ -702,7 +744,12 @@ const file_berth_v1_queue_proto_rawDesc = "" +
 	"\x05quota\x10\x04\x12\x11\n" +
 	"\runschedulable\x10\x05\x12\n" +
 	"\n" +
-	"\x06paused\x10\x06\"f\n" +
+	"\x06paused\x10\x06\x12\x0e\n" +
+	"\n" +
+	"user_limit\x10\a\x12\b\n" +
+	"\x04held\x10\b\x12\x0e\n" +
+	"\n" +
+	"begin_time\x10\t\"f\n" +
 	"\x04Rule\x12\t\n" +
 	"\x05first\x10\x00\x12\r\n" +
 	"\tborrowing\x10\x01\x12\x12\n" +
@@ -769,15 +816,16 @@ var file_berth_v1_queue_proto_depIdxs = []int32{
 	7,  // 7: berth.v1.QueuedJob.max_run_time:type_name -> google.protobuf.Duration
 	1,  // 8: berth.v1.QueuedJob.rule:type_name -> berth.v1.QueuedJob.Rule
 	9,  // 9: berth.v1.QueuedJob.user:type_name -> berth.v1.Author
-	10, // 10: berth.v1.NamespaceShare.used:type_name -> berth.v1.Quota
-	10, // 11: berth.v1.NamespaceShare.borrowed:type_name -> berth.v1.Quota
-	6,  // 12: berth.v1.NamespaceShare.users:type_name -> berth.v1.UserShare
-	9,  // 13: berth.v1.UserShare.user:type_name -> berth.v1.Author
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	8,  // 10: berth.v1.QueuedJob.expected_start:type_name -> google.protobuf.Timestamp
+	10, // 11: berth.v1.NamespaceShare.used:type_name -> berth.v1.Quota
+	10, // 12: berth.v1.NamespaceShare.borrowed:type_name -> berth.v1.Quota
+	6,  // 13: berth.v1.NamespaceShare.users:type_name -> berth.v1.UserShare
+	9,  // 14: berth.v1.UserShare.user:type_name -> berth.v1.Author
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_queue_proto_init() }

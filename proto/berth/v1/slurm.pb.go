@@ -38,20 +38,24 @@ const (
 	SlurmRecord_timeout       SlurmRecord_State = 6
 	SlurmRecord_out_of_memory SlurmRecord_State = 7
 	SlurmRecord_node_fail     SlurmRecord_State = 8
+	SlurmRecord_preempted     SlurmRecord_State = 9
+	SlurmRecord_requeued      SlurmRecord_State = 10
 )
 
 // Enum value maps for SlurmRecord_State.
 var (
 	SlurmRecord_State_name = map[int32]string{
-		0: "pending",
-		1: "running",
-		2: "completing",
-		3: "completed",
-		4: "failed",
-		5: "cancelled",
-		6: "timeout",
-		7: "out_of_memory",
-		8: "node_fail",
+		0:  "pending",
+		1:  "running",
+		2:  "completing",
+		3:  "completed",
+		4:  "failed",
+		5:  "cancelled",
+		6:  "timeout",
+		7:  "out_of_memory",
+		8:  "node_fail",
+		9:  "preempted",
+		10: "requeued",
 	}
 	SlurmRecord_State_value = map[string]int32{
 		"pending":       0,
@@ -63,6 +67,8 @@ var (
 		"timeout":       6,
 		"out_of_memory": 7,
 		"node_fail":     8,
+		"preempted":     9,
+		"requeued":      10,
 	}
 )
 
@@ -248,9 +254,24 @@ type SlurmOptions struct {
 	TmpMib uint64 `protobuf:"varint,39,opt,name=tmp_mib,json=tmpMib,proto3" json:"tmp_mib,omitempty"`
 	Umask  uint32 `protobuf:"varint,40,opt,name=umask,proto3" json:"umask,omitempty"`
 	// Submitted by srun.
-	Interactive   bool   `protobuf:"varint,41,opt,name=interactive,proto3" json:"interactive,omitempty"`
-	MinCpus       uint32 `protobuf:"varint,42,opt,name=min_cpus,json=minCpus,proto3" json:"min_cpus,omitempty"`
-	TasksPerGpu   uint32 `protobuf:"varint,43,opt,name=tasks_per_gpu,json=tasksPerGpu,proto3" json:"tasks_per_gpu,omitempty"`
+	Interactive bool   `protobuf:"varint,41,opt,name=interactive,proto3" json:"interactive,omitempty"`
+	MinCpus     uint32 `protobuf:"varint,42,opt,name=min_cpus,json=minCpus,proto3" json:"min_cpus,omitempty"`
+	TasksPerGpu uint32 `protobuf:"varint,43,opt,name=tasks_per_gpu,json=tasksPerGpu,proto3" json:"tasks_per_gpu,omitempty"`
+	// Most leaf switches that the job may span, and how long it waits for that. Default of switches_wait: 5m.
+	Switches     uint32               `protobuf:"varint,44,opt,name=switches,proto3" json:"switches,omitempty"`
+	SwitchesWait *durationpb.Duration `protobuf:"bytes,45,opt,name=switches_wait,json=switchesWait,proto3" json:"switches_wait,omitempty"`
+	// Nodes in each segment, which stays within one NVLink domain, or one leaf switch if there are none.
+	Segment uint32 `protobuf:"varint,46,opt,name=segment,proto3" json:"segment,omitempty"`
+	// The job does not start earlier.
+	Begin *timestamppb.Timestamp `protobuf:"bytes,47,opt,name=begin,proto3" json:"begin,omitempty"`
+	// Submit the job held.
+	Hold bool `protobuf:"varint,48,opt,name=hold,proto3" json:"hold,omitempty"`
+	// Start the script with the user's login environment.
+	LoginEnvironment bool `protobuf:"varint,49,opt,name=login_environment,json=loginEnvironment,proto3" json:"login_environment,omitempty"`
+	// Mounts of the container, as SOURCE:TARGET or SOURCE:TARGET:ro. Each source is in a shared directory.
+	ContainerMounts []string `protobuf:"bytes,50,rep,name=container_mounts,json=containerMounts,proto3" json:"container_mounts,omitempty"`
+	// Generic resources other than GPUs on each node, by name.
+	Gres          map[string]uint32 `protobuf:"bytes,51,rep,name=gres,proto3" json:"gres,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +607,62 @@ func (x *SlurmOptions) GetTasksPerGpu() uint32 {
 	return 0
 }
 
+func (x *SlurmOptions) GetSwitches() uint32 {
+	if x != nil {
+		return x.Switches
+	}
+	return 0
+}
+
+func (x *SlurmOptions) GetSwitchesWait() *durationpb.Duration {
+	if x != nil {
+		return x.SwitchesWait
+	}
+	return nil
+}
+
+func (x *SlurmOptions) GetSegment() uint32 {
+	if x != nil {
+		return x.Segment
+	}
+	return 0
+}
+
+func (x *SlurmOptions) GetBegin() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Begin
+	}
+	return nil
+}
+
+func (x *SlurmOptions) GetHold() bool {
+	if x != nil {
+		return x.Hold
+	}
+	return false
+}
+
+func (x *SlurmOptions) GetLoginEnvironment() bool {
+	if x != nil {
+		return x.LoginEnvironment
+	}
+	return false
+}
+
+func (x *SlurmOptions) GetContainerMounts() []string {
+	if x != nil {
+		return x.ContainerMounts
+	}
+	return nil
+}
+
+func (x *SlurmOptions) GetGres() map[string]uint32 {
+	if x != nil {
+		return x.Gres
+	}
+	return nil
+}
+
 // SlurmDependency delays a job until another has finished.
 type SlurmDependency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -738,7 +815,14 @@ type SlurmRecord struct {
 	ExitSignal uint32                 `protobuf:"varint,9,opt,name=exit_signal,json=exitSignal,proto3" json:"exit_signal,omitempty"`
 	Restarts   uint32                 `protobuf:"varint,10,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	// The allocation that runs the script.
-	AllocId       string `protobuf:"bytes,11,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	AllocId string `protobuf:"bytes,11,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// When a waiting job is expected to start.
+	ExpectedStart *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=expected_start,json=expectedStart,proto3" json:"expected_start,omitempty"`
+	// Measured CPU time of all nodes, and the highest memory use on one. Absent: not measured.
+	CpuTime      *durationpb.Duration `protobuf:"bytes,13,opt,name=cpu_time,json=cpuTime,proto3" json:"cpu_time,omitempty"`
+	MaxMemoryMib *uint64              `protobuf:"varint,14,opt,name=max_memory_mib,json=maxMemoryMib,proto3,oneof" json:"max_memory_mib,omitempty"`
+	// The runs before a requeue, oldest first.
+	EarlierRuns   []*SlurmRecord `protobuf:"bytes,15,rep,name=earlier_runs,json=earlierRuns,proto3" json:"earlier_runs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -848,6 +932,34 @@ func (x *SlurmRecord) GetAllocId() string {
 		return x.AllocId
 	}
 	return ""
+}
+
+func (x *SlurmRecord) GetExpectedStart() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpectedStart
+	}
+	return nil
+}
+
+func (x *SlurmRecord) GetCpuTime() *durationpb.Duration {
+	if x != nil {
+		return x.CpuTime
+	}
+	return nil
+}
+
+func (x *SlurmRecord) GetMaxMemoryMib() uint64 {
+	if x != nil && x.MaxMemoryMib != nil {
+		return *x.MaxMemoryMib
+	}
+	return 0
+}
+
+func (x *SlurmRecord) GetEarlierRuns() []*SlurmRecord {
+	if x != nil {
+		return x.EarlierRuns
+	}
+	return nil
 }
 
 // SlurmJobStatus describes a Slurm job, which may have been garbage-collected.
@@ -1177,7 +1289,7 @@ type SlurmTaskFrame_Start struct {
 
 func (x *SlurmTaskFrame_Start) Reset() {
 	*x = SlurmTaskFrame_Start{}
-	mi := &file_berth_v1_slurm_proto_msgTypes[7]
+	mi := &file_berth_v1_slurm_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1189,7 +1301,7 @@ func (x *SlurmTaskFrame_Start) String() string {
 func (*SlurmTaskFrame_Start) ProtoMessage() {}
 
 func (x *SlurmTaskFrame_Start) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_slurm_proto_msgTypes[7]
+	mi := &file_berth_v1_slurm_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1384,7 @@ type SlurmTaskFrame_Exit struct {
 
 func (x *SlurmTaskFrame_Exit) Reset() {
 	*x = SlurmTaskFrame_Exit{}
-	mi := &file_berth_v1_slurm_proto_msgTypes[8]
+	mi := &file_berth_v1_slurm_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1396,7 @@ func (x *SlurmTaskFrame_Exit) String() string {
 func (*SlurmTaskFrame_Exit) ProtoMessage() {}
 
 func (x *SlurmTaskFrame_Exit) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_slurm_proto_msgTypes[8]
+	mi := &file_berth_v1_slurm_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1430,7 @@ var File_berth_v1_slurm_proto protoreflect.FileDescriptor
 
 const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/slurm.proto\x12\bberth.v1\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xeb\x01\n" +
+	"\x14berth/v1/slurm.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xeb\x01\n" +
 	"\bSlurmJob\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x120\n" +
 	"\aoptions\x18\x02 \x01(\v2\x16.berth.v1.SlurmOptionsR\aoptions\x120\n" +
@@ -1327,7 +1439,7 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\rcpus_per_node\x18\x05 \x01(\rR\vcpusPerNode\x12\x1d\n" +
 	"\aelement\x18\x06 \x01(\rH\x00R\aelement\x88\x01\x01B\n" +
 	"\n" +
-	"\b_element\"\x84\v\n" +
+	"\b_element\"\xb7\x0e\n" +
 	"\fSlurmOptions\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -1382,7 +1494,18 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\x05umask\x18( \x01(\rR\x05umask\x12 \n" +
 	"\vinteractive\x18) \x01(\bR\vinteractive\x12\x19\n" +
 	"\bmin_cpus\x18* \x01(\rR\aminCpus\x12\"\n" +
-	"\rtasks_per_gpu\x18+ \x01(\rR\vtasksPerGpuB\r\n" +
+	"\rtasks_per_gpu\x18+ \x01(\rR\vtasksPerGpu\x12 \n" +
+	"\bswitches\x18, \x01(\rB\x04\xf0\xe0\x18\x05R\bswitches\x12D\n" +
+	"\rswitches_wait\x18- \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x05R\fswitchesWait\x12\x1e\n" +
+	"\asegment\x18. \x01(\rB\x04\xf0\xe0\x18\x05R\asegment\x126\n" +
+	"\x05begin\x18/ \x01(\v2\x1a.google.protobuf.TimestampB\x04\xf0\xe0\x18\x05R\x05begin\x12\x18\n" +
+	"\x04hold\x180 \x01(\bB\x04\xf0\xe0\x18\x05R\x04hold\x121\n" +
+	"\x11login_environment\x181 \x01(\bB\x04\xf0\xe0\x18\x05R\x10loginEnvironment\x12/\n" +
+	"\x10container_mounts\x182 \x03(\tB\x04\xf0\xe0\x18\x05R\x0fcontainerMounts\x12:\n" +
+	"\x04gres\x183 \x03(\v2 .berth.v1.SlurmOptions.GresEntryB\x04\xf0\xe0\x18\x05R\x04gres\x1a7\n" +
+	"\tGresEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\r\n" +
 	"\v_memory_mib\"?\n" +
 	"\x0fSlurmDependency\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
@@ -1392,7 +1515,7 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12 \n" +
 	"\venvironment\x18\x03 \x03(\tR\venvironment\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x122\n" +
-	"\tencrypted\x18\x05 \x01(\v2\x14.berth.v1.CiphertextR\tencrypted\"\x93\x04\n" +
+	"\tencrypted\x18\x05 \x01(\v2\x14.berth.v1.CiphertextR\tencrypted\"\xa1\x06\n" +
 	"\vSlurmRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1f\n" +
 	"\varray_tasks\x18\x02 \x03(\rR\n" +
@@ -1408,7 +1531,11 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"exitSignal\x12\x1a\n" +
 	"\brestarts\x18\n" +
 	" \x01(\rR\brestarts\x12\x19\n" +
-	"\balloc_id\x18\v \x01(\tR\aallocId\"\x8a\x01\n" +
+	"\balloc_id\x18\v \x01(\tR\aallocId\x12A\n" +
+	"\x0eexpected_start\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\rexpectedStart\x124\n" +
+	"\bcpu_time\x18\r \x01(\v2\x19.google.protobuf.DurationR\acpuTime\x12)\n" +
+	"\x0emax_memory_mib\x18\x0e \x01(\x04H\x00R\fmaxMemoryMib\x88\x01\x01\x128\n" +
+	"\fearlier_runs\x18\x0f \x03(\v2\x15.berth.v1.SlurmRecordR\vearlierRuns\"\xa7\x01\n" +
 	"\x05State\x12\v\n" +
 	"\apending\x10\x00\x12\v\n" +
 	"\arunning\x10\x01\x12\x0e\n" +
@@ -1420,7 +1547,11 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\tcancelled\x10\x05\x12\v\n" +
 	"\atimeout\x10\x06\x12\x11\n" +
 	"\rout_of_memory\x10\a\x12\r\n" +
-	"\tnode_fail\x10\b\"\x98\x03\n" +
+	"\tnode_fail\x10\b\x12\r\n" +
+	"\tpreempted\x10\t\x12\f\n" +
+	"\brequeued\x10\n" +
+	"B\x11\n" +
+	"\x0f_max_memory_mib\"\x98\x03\n" +
 	"\x0eSlurmJobStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -1473,7 +1604,7 @@ func file_berth_v1_slurm_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_slurm_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_slurm_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_berth_v1_slurm_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_berth_v1_slurm_proto_goTypes = []any{
 	(SlurmRecord_State)(0),        // 0: berth.v1.SlurmRecord.State
 	(*SlurmJob)(nil),              // 1: berth.v1.SlurmJob
@@ -1483,32 +1614,39 @@ var file_berth_v1_slurm_proto_goTypes = []any{
 	(*SlurmRecord)(nil),           // 5: berth.v1.SlurmRecord
 	(*SlurmJobStatus)(nil),        // 6: berth.v1.SlurmJobStatus
 	(*SlurmTaskFrame)(nil),        // 7: berth.v1.SlurmTaskFrame
-	(*SlurmTaskFrame_Start)(nil),  // 8: berth.v1.SlurmTaskFrame.Start
-	(*SlurmTaskFrame_Exit)(nil),   // 9: berth.v1.SlurmTaskFrame.Exit
-	(*durationpb.Duration)(nil),   // 10: google.protobuf.Duration
-	(*Ciphertext)(nil),            // 11: berth.v1.Ciphertext
+	nil,                           // 8: berth.v1.SlurmOptions.GresEntry
+	(*SlurmTaskFrame_Start)(nil),  // 9: berth.v1.SlurmTaskFrame.Start
+	(*SlurmTaskFrame_Exit)(nil),   // 10: berth.v1.SlurmTaskFrame.Exit
+	(*durationpb.Duration)(nil),   // 11: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
+	(*Ciphertext)(nil),            // 13: berth.v1.Ciphertext
 }
 var file_berth_v1_slurm_proto_depIdxs = []int32{
 	2,  // 0: berth.v1.SlurmJob.options:type_name -> berth.v1.SlurmOptions
 	4,  // 1: berth.v1.SlurmJob.secrets:type_name -> berth.v1.SlurmSecrets
-	10, // 2: berth.v1.SlurmOptions.time_limit:type_name -> google.protobuf.Duration
+	11, // 2: berth.v1.SlurmOptions.time_limit:type_name -> google.protobuf.Duration
 	3,  // 3: berth.v1.SlurmOptions.dependencies:type_name -> berth.v1.SlurmDependency
-	10, // 4: berth.v1.SlurmOptions.signal_lead:type_name -> google.protobuf.Duration
-	11, // 5: berth.v1.SlurmSecrets.encrypted:type_name -> berth.v1.Ciphertext
-	0,  // 6: berth.v1.SlurmRecord.state:type_name -> berth.v1.SlurmRecord.State
-	12, // 7: berth.v1.SlurmRecord.start_time:type_name -> google.protobuf.Timestamp
-	12, // 8: berth.v1.SlurmRecord.end_time:type_name -> google.protobuf.Timestamp
-	2,  // 9: berth.v1.SlurmJobStatus.options:type_name -> berth.v1.SlurmOptions
-	12, // 10: berth.v1.SlurmJobStatus.submit_time:type_name -> google.protobuf.Timestamp
-	5,  // 11: berth.v1.SlurmJobStatus.records:type_name -> berth.v1.SlurmRecord
-	8,  // 12: berth.v1.SlurmTaskFrame.start:type_name -> berth.v1.SlurmTaskFrame.Start
-	9,  // 13: berth.v1.SlurmTaskFrame.exit:type_name -> berth.v1.SlurmTaskFrame.Exit
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	11, // 4: berth.v1.SlurmOptions.signal_lead:type_name -> google.protobuf.Duration
+	11, // 5: berth.v1.SlurmOptions.switches_wait:type_name -> google.protobuf.Duration
+	12, // 6: berth.v1.SlurmOptions.begin:type_name -> google.protobuf.Timestamp
+	8,  // 7: berth.v1.SlurmOptions.gres:type_name -> berth.v1.SlurmOptions.GresEntry
+	13, // 8: berth.v1.SlurmSecrets.encrypted:type_name -> berth.v1.Ciphertext
+	0,  // 9: berth.v1.SlurmRecord.state:type_name -> berth.v1.SlurmRecord.State
+	12, // 10: berth.v1.SlurmRecord.start_time:type_name -> google.protobuf.Timestamp
+	12, // 11: berth.v1.SlurmRecord.end_time:type_name -> google.protobuf.Timestamp
+	12, // 12: berth.v1.SlurmRecord.expected_start:type_name -> google.protobuf.Timestamp
+	11, // 13: berth.v1.SlurmRecord.cpu_time:type_name -> google.protobuf.Duration
+	5,  // 14: berth.v1.SlurmRecord.earlier_runs:type_name -> berth.v1.SlurmRecord
+	2,  // 15: berth.v1.SlurmJobStatus.options:type_name -> berth.v1.SlurmOptions
+	12, // 16: berth.v1.SlurmJobStatus.submit_time:type_name -> google.protobuf.Timestamp
+	5,  // 17: berth.v1.SlurmJobStatus.records:type_name -> berth.v1.SlurmRecord
+	9,  // 18: berth.v1.SlurmTaskFrame.start:type_name -> berth.v1.SlurmTaskFrame.Start
+	10, // 19: berth.v1.SlurmTaskFrame.exit:type_name -> berth.v1.SlurmTaskFrame.Exit
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_slurm_proto_init() }
@@ -1516,9 +1654,11 @@ func file_berth_v1_slurm_proto_init() {
 	if File_berth_v1_slurm_proto != nil {
 		return
 	}
+	file_berth_v1_spec_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_slurm_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_slurm_proto_msgTypes[1].OneofWrappers = []any{}
+	file_berth_v1_slurm_proto_msgTypes[4].OneofWrappers = []any{}
 	file_berth_v1_slurm_proto_msgTypes[6].OneofWrappers = []any{
 		(*SlurmTaskFrame_Start_)(nil),
 		(*SlurmTaskFrame_Stdin)(nil),
@@ -1534,7 +1674,7 @@ func file_berth_v1_slurm_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_slurm_proto_rawDesc), len(file_berth_v1_slurm_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

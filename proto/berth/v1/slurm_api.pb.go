@@ -86,6 +86,11 @@ const (
 	ControlSlurmJobRequest_signal_steps  ControlSlurmJobRequest_Action = 3
 	ControlSlurmJobRequest_signal_script ControlSlurmJobRequest_Action = 4
 	ControlSlurmJobRequest_signal_all    ControlSlurmJobRequest_Action = 5
+	// Keep a waiting job from starting, and undo that.
+	ControlSlurmJobRequest_hold    ControlSlurmJobRequest_Action = 6
+	ControlSlurmJobRequest_release ControlSlurmJobRequest_Action = 7
+	// Apply options.
+	ControlSlurmJobRequest_update ControlSlurmJobRequest_Action = 8
 )
 
 // Enum value maps for ControlSlurmJobRequest_Action.
@@ -97,6 +102,9 @@ var (
 		3: "signal_steps",
 		4: "signal_script",
 		5: "signal_all",
+		6: "hold",
+		7: "release",
+		8: "update",
 	}
 	ControlSlurmJobRequest_Action_value = map[string]int32{
 		"action_unspecified": 0,
@@ -105,6 +113,9 @@ var (
 		"signal_steps":       3,
 		"signal_script":      4,
 		"signal_all":         5,
+		"hold":               6,
+		"release":            7,
+		"update":             8,
 	}
 )
 
@@ -475,7 +486,10 @@ type ControlSlurmJobRequest struct {
 	ArrayTasks []uint32                      `protobuf:"varint,2,rep,packed,name=array_tasks,json=arrayTasks,proto3" json:"array_tasks,omitempty"`
 	Action     ControlSlurmJobRequest_Action `protobuf:"varint,3,opt,name=action,proto3,enum=berth.v1.ControlSlurmJobRequest_Action" json:"action,omitempty"`
 	// Such as "SIGUSR1".
-	SignalName    string `protobuf:"bytes,4,opt,name=signal_name,json=signalName,proto3" json:"signal_name,omitempty"`
+	SignalName string `protobuf:"bytes,4,opt,name=signal_name,json=signalName,proto3" json:"signal_name,omitempty"`
+	// With update: the new values, and the names of their fields.
+	Options       *SlurmOptions `protobuf:"bytes,5,opt,name=options,proto3" json:"options,omitempty"`
+	Fields        []string      `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -536,6 +550,20 @@ func (x *ControlSlurmJobRequest) GetSignalName() string {
 		return x.SignalName
 	}
 	return ""
+}
+
+func (x *ControlSlurmJobRequest) GetOptions() *SlurmOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *ControlSlurmJobRequest) GetFields() []string {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
 }
 
 // ControlSlurmJobResponse reports the effect of an action.
@@ -672,13 +700,20 @@ type SlurmNode struct {
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Partition string                 `protobuf:"bytes,2,opt,name=partition,proto3" json:"partition,omitempty"`
 	// "idle", "mixed", "allocated", "draining", "drained" or "down".
-	State         string   `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
-	Cpus          uint32   `protobuf:"varint,4,opt,name=cpus,proto3" json:"cpus,omitempty"`
-	AllocatedCpus uint32   `protobuf:"varint,5,opt,name=allocated_cpus,json=allocatedCpus,proto3" json:"allocated_cpus,omitempty"`
-	MemoryMib     uint64   `protobuf:"varint,6,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
-	Gpus          uint32   `protobuf:"varint,7,opt,name=gpus,proto3" json:"gpus,omitempty"`
-	GpuModel      string   `protobuf:"bytes,8,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`
-	Features      []string `protobuf:"bytes,9,rep,name=features,proto3" json:"features,omitempty"`
+	State              string   `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	Cpus               uint32   `protobuf:"varint,4,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	AllocatedCpus      uint32   `protobuf:"varint,5,opt,name=allocated_cpus,json=allocatedCpus,proto3" json:"allocated_cpus,omitempty"`
+	MemoryMib          uint64   `protobuf:"varint,6,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
+	Gpus               uint32   `protobuf:"varint,7,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	GpuModel           string   `protobuf:"bytes,8,opt,name=gpu_model,json=gpuModel,proto3" json:"gpu_model,omitempty"`
+	Features           []string `protobuf:"bytes,9,rep,name=features,proto3" json:"features,omitempty"`
+	AllocatedGpus      uint32   `protobuf:"varint,10,opt,name=allocated_gpus,json=allocatedGpus,proto3" json:"allocated_gpus,omitempty"`
+	AllocatedMemoryMib uint64   `protobuf:"varint,11,opt,name=allocated_memory_mib,json=allocatedMemoryMib,proto3" json:"allocated_memory_mib,omitempty"`
+	// Why the node is drained or down.
+	Reason string `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The partition's default and longest time limit. Absent: none.
+	DefaultTime   *durationpb.Duration `protobuf:"bytes,13,opt,name=default_time,json=defaultTime,proto3" json:"default_time,omitempty"`
+	MaxTime       *durationpb.Duration `protobuf:"bytes,14,opt,name=max_time,json=maxTime,proto3" json:"max_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -776,6 +811,41 @@ func (x *SlurmNode) GetFeatures() []string {
 	return nil
 }
 
+func (x *SlurmNode) GetAllocatedGpus() uint32 {
+	if x != nil {
+		return x.AllocatedGpus
+	}
+	return 0
+}
+
+func (x *SlurmNode) GetAllocatedMemoryMib() uint64 {
+	if x != nil {
+		return x.AllocatedMemoryMib
+	}
+	return 0
+}
+
+func (x *SlurmNode) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *SlurmNode) GetDefaultTime() *durationpb.Duration {
+	if x != nil {
+		return x.DefaultTime
+	}
+	return nil
+}
+
+func (x *SlurmNode) GetMaxTime() *durationpb.Duration {
+	if x != nil {
+		return x.MaxTime
+	}
+	return nil
+}
+
 var File_berth_v1_slurm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_slurm_api_proto_rawDesc = "" +
@@ -810,14 +880,16 @@ const file_berth_v1_slurm_api_proto_rawDesc = "" +
 	"\x15ListSlurmJobsResponse\x12,\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x18.berth.v1.SlurmJobStatusR\x04jobs\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x12\n" +
-	"\x04user\x18\x03 \x01(\tR\x04user\"\x9b\x02\n" +
+	"\x04user\x18\x03 \x01(\tR\x04user\"\x89\x03\n" +
 	"\x16ControlSlurmJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1f\n" +
 	"\varray_tasks\x18\x02 \x03(\rR\n" +
 	"arrayTasks\x12?\n" +
 	"\x06action\x18\x03 \x01(\x0e2'.berth.v1.ControlSlurmJobRequest.ActionR\x06action\x12\x1f\n" +
 	"\vsignal_name\x18\x04 \x01(\tR\n" +
-	"signalName\"n\n" +
+	"signalName\x120\n" +
+	"\aoptions\x18\x05 \x01(\v2\x16.berth.v1.SlurmOptionsR\aoptions\x12\x16\n" +
+	"\x06fields\x18\x06 \x03(\tR\x06fields\"\x91\x01\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12action_unspecified\x10\x00\x12\n" +
 	"\n" +
@@ -826,12 +898,16 @@ const file_berth_v1_slurm_api_proto_rawDesc = "" +
 	"\fsignal_steps\x10\x03\x12\x11\n" +
 	"\rsignal_script\x10\x04\x12\x0e\n" +
 	"\n" +
-	"signal_all\x10\x05\"5\n" +
+	"signal_all\x10\x05\x12\b\n" +
+	"\x04hold\x10\x06\x12\v\n" +
+	"\arelease\x10\a\x12\n" +
+	"\n" +
+	"\x06update\x10\b\"5\n" +
 	"\x17ControlSlurmJobResponse\x12\x1a\n" +
 	"\bfinished\x18\x01 \x01(\bR\bfinished\"\x1c\n" +
 	"\x1aListSlurmPartitionsRequest\"H\n" +
 	"\x1bListSlurmPartitionsResponse\x12)\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x13.berth.v1.SlurmNodeR\x05nodes\"\xfa\x01\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x13.berth.v1.SlurmNodeR\x05nodes\"\xdf\x03\n" +
 	"\tSlurmNode\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\tR\tpartition\x12\x14\n" +
@@ -842,7 +918,13 @@ const file_berth_v1_slurm_api_proto_rawDesc = "" +
 	"memory_mib\x18\x06 \x01(\x04R\tmemoryMib\x12\x12\n" +
 	"\x04gpus\x18\a \x01(\rR\x04gpus\x12\x1b\n" +
 	"\tgpu_model\x18\b \x01(\tR\bgpuModel\x12\x1a\n" +
-	"\bfeatures\x18\t \x03(\tR\bfeatures2\xeb\x03\n" +
+	"\bfeatures\x18\t \x03(\tR\bfeatures\x12%\n" +
+	"\x0eallocated_gpus\x18\n" +
+	" \x01(\rR\rallocatedGpus\x120\n" +
+	"\x14allocated_memory_mib\x18\v \x01(\x04R\x12allocatedMemoryMib\x12\x16\n" +
+	"\x06reason\x18\f \x01(\tR\x06reason\x12<\n" +
+	"\fdefault_time\x18\r \x01(\v2\x19.google.protobuf.DurationR\vdefaultTime\x124\n" +
+	"\bmax_time\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\amaxTime2\xeb\x03\n" +
 	"\fSlurmService\x12n\n" +
 	"\x0eSubmitSlurmJob\x12\x1f.berth.v1.SubmitSlurmJobRequest\x1a .berth.v1.SubmitSlurmJobResponse\"\x19\x82\xd3\xe4\x93\x02\x13:\x01*\"\x0e/v1/slurm/jobs\x12h\n" +
 	"\rListSlurmJobs\x12\x1e.berth.v1.ListSlurmJobsRequest\x1a\x1f.berth.v1.ListSlurmJobsResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/slurm/jobs\x12~\n" +
@@ -893,20 +975,23 @@ var file_berth_v1_slurm_api_proto_depIdxs = []int32{
 	16, // 6: berth.v1.ListSlurmJobsRequest.wait:type_name -> google.protobuf.Duration
 	17, // 7: berth.v1.ListSlurmJobsResponse.jobs:type_name -> berth.v1.SlurmJobStatus
 	1,  // 8: berth.v1.ControlSlurmJobRequest.action:type_name -> berth.v1.ControlSlurmJobRequest.Action
-	10, // 9: berth.v1.ListSlurmPartitionsResponse.nodes:type_name -> berth.v1.SlurmNode
-	2,  // 10: berth.v1.SlurmService.SubmitSlurmJob:input_type -> berth.v1.SubmitSlurmJobRequest
-	4,  // 11: berth.v1.SlurmService.ListSlurmJobs:input_type -> berth.v1.ListSlurmJobsRequest
-	6,  // 12: berth.v1.SlurmService.ControlSlurmJob:input_type -> berth.v1.ControlSlurmJobRequest
-	8,  // 13: berth.v1.SlurmService.ListSlurmPartitions:input_type -> berth.v1.ListSlurmPartitionsRequest
-	3,  // 14: berth.v1.SlurmService.SubmitSlurmJob:output_type -> berth.v1.SubmitSlurmJobResponse
-	5,  // 15: berth.v1.SlurmService.ListSlurmJobs:output_type -> berth.v1.ListSlurmJobsResponse
-	7,  // 16: berth.v1.SlurmService.ControlSlurmJob:output_type -> berth.v1.ControlSlurmJobResponse
-	9,  // 17: berth.v1.SlurmService.ListSlurmPartitions:output_type -> berth.v1.ListSlurmPartitionsResponse
-	14, // [14:18] is the sub-list for method output_type
-	10, // [10:14] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	11, // 9: berth.v1.ControlSlurmJobRequest.options:type_name -> berth.v1.SlurmOptions
+	10, // 10: berth.v1.ListSlurmPartitionsResponse.nodes:type_name -> berth.v1.SlurmNode
+	16, // 11: berth.v1.SlurmNode.default_time:type_name -> google.protobuf.Duration
+	16, // 12: berth.v1.SlurmNode.max_time:type_name -> google.protobuf.Duration
+	2,  // 13: berth.v1.SlurmService.SubmitSlurmJob:input_type -> berth.v1.SubmitSlurmJobRequest
+	4,  // 14: berth.v1.SlurmService.ListSlurmJobs:input_type -> berth.v1.ListSlurmJobsRequest
+	6,  // 15: berth.v1.SlurmService.ControlSlurmJob:input_type -> berth.v1.ControlSlurmJobRequest
+	8,  // 16: berth.v1.SlurmService.ListSlurmPartitions:input_type -> berth.v1.ListSlurmPartitionsRequest
+	3,  // 17: berth.v1.SlurmService.SubmitSlurmJob:output_type -> berth.v1.SubmitSlurmJobResponse
+	5,  // 18: berth.v1.SlurmService.ListSlurmJobs:output_type -> berth.v1.ListSlurmJobsResponse
+	7,  // 19: berth.v1.SlurmService.ControlSlurmJob:output_type -> berth.v1.ControlSlurmJobResponse
+	9,  // 20: berth.v1.SlurmService.ListSlurmPartitions:output_type -> berth.v1.ListSlurmPartitionsResponse
+	17, // [17:21] is the sub-list for method output_type
+	13, // [13:17] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_slurm_api_proto_init() }

@@ -35,7 +35,7 @@ type SlurmServiceClient interface {
 	SubmitSlurmJob(ctx context.Context, in *SubmitSlurmJobRequest, opts ...grpc.CallOption) (*SubmitSlurmJobResponse, error)
 	// ListSlurmJobs lists Slurm jobs by ID.
 	ListSlurmJobs(ctx context.Context, in *ListSlurmJobsRequest, opts ...grpc.CallOption) (*ListSlurmJobsResponse, error)
-	// ControlSlurmJob cancels, signals or requeues a job, or elements of an array.
+	// ControlSlurmJob cancels, signals, requeues, holds or changes a job, or elements of an array.
 	ControlSlurmJob(ctx context.Context, in *ControlSlurmJobRequest, opts ...grpc.CallOption) (*ControlSlurmJobResponse, error)
 	// ListSlurmPartitions lists the node pools that run Slurm jobs.
 	ListSlurmPartitions(ctx context.Context, in *ListSlurmPartitionsRequest, opts ...grpc.CallOption) (*ListSlurmPartitionsResponse, error)
@@ -99,7 +99,7 @@ type SlurmServiceServer interface {
 	SubmitSlurmJob(context.Context, *SubmitSlurmJobRequest) (*SubmitSlurmJobResponse, error)
 	// ListSlurmJobs lists Slurm jobs by ID.
 	ListSlurmJobs(context.Context, *ListSlurmJobsRequest) (*ListSlurmJobsResponse, error)
-	// ControlSlurmJob cancels, signals or requeues a job, or elements of an array.
+	// ControlSlurmJob cancels, signals, requeues, holds or changes a job, or elements of an array.
 	ControlSlurmJob(context.Context, *ControlSlurmJobRequest) (*ControlSlurmJobResponse, error)
 	// ListSlurmPartitions lists the node pools that run Slurm jobs.
 	ListSlurmPartitions(context.Context, *ListSlurmPartitionsRequest) (*ListSlurmPartitionsResponse, error)
