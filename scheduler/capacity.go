@@ -3,7 +3,6 @@ package scheduler
 import (
 	"fmt"
 	"maps"
-	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/topology"
@@ -80,10 +79,10 @@ func (f *Fleet) Free(nodeID string) Use {
 	return free
 }
 
-// Shape returns a key that is equal for groups with the same static checks and resource needs.
+// Shape returns a key that is equal for groups with the same static checks, resource needs and locality.
 // It does not cover constraints between instances, such as distinct_hosts.
 func (g *Group) Shape() string {
-	return fmt.Sprintf("%q %q", g.checks.key, g.shape.Key)
+	return fmt.Sprintf("%q %q %v", g.checks.key, g.shape.Key, g.locality)
 }
 
 // CanEverFit reports whether a job could start if the available nodes were empty and no quota
@@ -96,7 +95,7 @@ func (f *Fleet) CanEverFit(asks []*Ask) bool {
 		return false
 	}
 	empty := f.emptyCopy()
-	return slices.ContainsFunc(empty.domainCombinations(asks), empty.fitsAll)
+	return empty.fitsSomewhere(asks)
 }
 
 // emptyFleet is a copy of a fleet's nodes without allocations.

@@ -45,6 +45,7 @@ type Fleet struct {
 	groupCache groupCache
 	columns    map[string]*column
 	domains    map[string]*domains
+	leaves     *leaves // nil until a placement needs it
 	// scoreCache is a ring buffer. oldest is the index of the next entry to evict.
 	scoreCache []*domainScores
 	oldest     int

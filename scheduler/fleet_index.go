@@ -8,7 +8,10 @@ import (
 )
 
 // usageChanged records a change to a node's usage for the indexes.
-func (f *Fleet) usageChanged(slot int32) { f.log(index.Change{Slot: slot}) }
+func (f *Fleet) usageChanged(slot int32) {
+	f.log(index.Change{Slot: slot})
+	f.leaves.update(f, slot)
+}
 
 func (f *Fleet) log(change index.Change) {
 	limit := max(maxChangeLog, len(f.nodes))

@@ -7,15 +7,35 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// PlaceGang places all asks or none. If they have same_property constraints and do not fit in
-// the preferred topology domain, it tries every other domain. Unplaced lists only the asks
-// that failed.
+// PlaceGang places all asks or none, in the smallest part of the network that has room for them. Unplaced lists only
+// the asks that failed.
 func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
+	rule := f.requiredLocality(asks)
+	if rule != nil || f.prefersLocality(asks) {
+		if placed := f.placeClose(asks, rule); placed != nil {
+			return placed, nil
+		}
+	}
+	placed, unplaced := f.placeAnywhere(asks)
+	if rule == nil || len(placed) == 0 {
+		return placed, unplaced
+	}
+	f.undoAll(asks, placed)
+	if closest := f.placeClose(asks, nil); closest != nil { // what the gang would get without its requirement
+		f.undoAll(asks, closest)
+		placed = closest
+	}
+	return nil, f.explainLocality(asks, rule, placed)
+}
+
+// placeAnywhere is PlaceGang without regard to the network. If the asks have same_property constraints and do not fit
+// in the preferred domain, it tries every other domain.
+func (f *Fleet) placeAnywhere(asks []*Ask) ([]Placement, []Unplaced) {
 	placed, unplaced := placeAll(f, asks)
 	if len(unplaced) == 0 || slices.ContainsFunc(unplaced, func(u Unplaced) bool { return u.OverQuota }) {
 		return placed, unplaced
 	}
-	for _, confined := range f.domainCombinations(asks) {
+	for _, confined := range f.combinations(asks, f.domainChoices(asks)) {
 		if !slices.ContainsFunc(confined, func(a *Ask) bool { return a.within != nil }) {
 			break
 		}
@@ -65,11 +85,26 @@ func (f *Fleet) undoAll(asks []*Ask, placed []Placement) {
 	}
 }
 
+// placeTogether places all asks within their locality requirement, or reports false.
+func (f *Fleet) placeTogether(asks []*Ask) ([]Placement, bool) {
+	if rule := f.requiredLocality(asks); rule != nil {
+		placed := f.placeClose(asks, rule)
+		return placed, placed != nil
+	}
+	placed, unplaced := placeAll(f, asks)
+	return placed, len(unplaced) == 0
+}
+
 // fitsAll reports whether all asks fit, and leaves the fleet unchanged.
 func (f *Fleet) fitsAll(asks []*Ask) bool {
-	placed, unplaced := placeAll(f, asks)
+	placed, ok := f.placeTogether(asks)
 	f.undoAll(asks, placed)
-	return len(unplaced) == 0
+	return ok
+}
+
+// fitsSomewhere is like fitsAll, but tries every domain of the asks' same_property constraints.
+func (f *Fleet) fitsSomewhere(asks []*Ask) bool {
+	return slices.ContainsFunc(f.combinations(asks, f.domainChoices(asks)), f.fitsAll)
 }
 
 // maxDomainCombinations limits the number of domain combinations that are tried when groups choose
@@ -85,17 +120,30 @@ type domainChoice struct {
 	asks      []int
 }
 
-// domainCombinations returns a copy of the asks for each possible combination of topology domains.
+// domainCombinations is combinations for the asks' same_property constraints, and a locality that allows one domain.
+func (f *Fleet) domainCombinations(asks []*Ask) [][]*Ask {
+	choices := f.domainChoices(asks)
+	if rule := f.requiredLocality(asks); rule != nil && rule.MaxDomains == 1 {
+		choice := domainChoice{attribute: levelAttributes[rule.Level]}
+		for i := range asks {
+			choice.asks = append(choice.asks, i)
+		}
+		choices = slices.Insert(choices, 0, choice)
+	}
+	return f.combinations(asks, choices)
+}
+
+// combinations returns a copy of the asks for each possible combination of the choices' domains.
 // Each copy is restricted to the nodes of those domains and has Silent set. If there is no domain
 // to choose, the result is one unrestricted copy.
-func (f *Fleet) domainCombinations(asks []*Ask) [][]*Ask {
+func (f *Fleet) combinations(asks []*Ask, choices []domainChoice) [][]*Ask {
 	silent := make([]*Ask, len(asks))
 	for i := range asks {
 		ask := *asks[i]
 		ask.Silent, silent[i] = true, &ask
 	}
 	all := [][]*Ask{silent}
-	for i, choice := range f.domainChoices(asks) {
+	for i, choice := range choices {
 		var split [][]*Ask
 		for _, confined := range all {
 			if split = append(split, f.splitBy(choice, confined)...); i > 0 && len(split) > max(len(all), maxDomainCombinations) {

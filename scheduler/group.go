@@ -15,6 +15,9 @@ import (
 // distinctHosts is the operator that permits one instance per node.
 const distinctHosts = "distinct_hosts"
 
+// nodeIDAttribute is the attribute that differs between all nodes.
+const nodeIDAttribute = "node.id"
+
 // GroupKey identifies a group of a job.
 type GroupKey struct{ Namespace, Job, Group string }
 
@@ -43,7 +46,8 @@ type Group struct {
 	onePerValue        bool // a limit permits only one instance per value
 	domains            [2]partitionKey
 	siblings           []GroupKey
-	avoidSelf          bool // prefer nodes without an instance of the group
+	avoidSelf          bool      // prefer nodes without an instance of the group
+	locality           *locality // nil without a requirement
 	req                *fit.Request
 	shape              index.Shape
 	// hash is the key in Fleet.groupCache.
@@ -103,6 +107,9 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	g.compileSpreads(slices.Concat(job.GetSpreads(), group.GetSpreads()))
 	var err error
 	if g.strategy, err = compileStrategy(job.GetStrategy()); err != nil {
+		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
+	}
+	if g.locality, err = compileLocality(localityOf(job, group)); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
 	if o.Stopped {

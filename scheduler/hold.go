@@ -338,7 +338,7 @@ func (h *Hold) suffices() bool {
 			t.TakeOut(b.alloc)
 		}
 	}
-	return slices.ContainsFunc(h.f.domainCombinations(h.asks), h.f.fitsAll)
+	return h.f.fitsSomewhere(h.asks)
 }
 
 func (n *nodeHold) installed() bool { return slices.Contains(n.hold.f.holds[n.slot], n) }

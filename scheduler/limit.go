@@ -52,7 +52,7 @@ var limitOperators = map[string]limitKind{"distinct_property": limitPerValue, "s
 func (g *Group) compileLimit(c *berthv1.Constraint, among scope) error {
 	attribute, operator, value := c.GetAttribute(), c.GetOperator(), c.GetValue()
 	if operator == distinctHosts {
-		attribute, operator, value = "node.id", "distinct_property", ""
+		attribute, operator, value = nodeIDAttribute, "distinct_property", ""
 	}
 	l, err := g.newLimit(attribute, operator, value, c.GetAmong(), among)
 	g.limits = append(g.limits, l)
@@ -145,7 +145,7 @@ func (l *limit) placementGroupFailure() (check, detail string) {
 	switch {
 	case l.kind == limitSame:
 		return "same_property", l.attribute + " is unset or differs from that of " + group
-	case l.attribute == "node.id":
+	case l.attribute == nodeIDAttribute:
 		return distinctHosts, "node already has an instance of " + group
 	}
 	return "distinct_property", l.attribute + " is unset or already has the maximum number of instances of " + group

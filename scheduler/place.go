@@ -181,16 +181,22 @@ func (r *nodeFinder) placeOne() (*fit.Choice, int32) {
 			r.verify(noSlot)
 			return nil, noSlot
 		}
-		node := &r.f.nodes[slot]
 		expected := r.expectedSlot()
-		choice, fits := r.f.scratch.fit.Fit(node.usage, r.g.req)
+		chosen := r.inFullestLeaf(slot)
+		if chosen != slot && !r.f.fitsOn(r.f.nodes[slot].usage, r.g) {
+			chosen = slot
+		}
+		choice, fits := r.f.scratch.fit.Fit(r.f.nodes[chosen].usage, r.g.req)
 		if !fits {
 			r.reject(slot)
 			continue
 		}
-		r.compare(slot, expected)
-		r.recordPlacement(slot)
-		return choice, slot
+		if r.compare(slot, expected); chosen != slot { // the index has not reached that node, which may now rank first
+			r.current, r.repeat, r.ahead = noSlot, noSlot, r.ahead[:0]
+			r.query.Rewind()
+		}
+		r.recordPlacement(chosen)
+		return choice, chosen
 	}
 }
 

@@ -74,6 +74,9 @@ func (t *Trial) preemptAll(asks []*Ask, r preemptPolicy, effort searchEffort) ([
 	var plans []*gangPlan
 	for _, confined := range t.f.domainCombinations(asks) {
 		plan := s.greedy(confined, nodeSearch{policy: r})
+		if rule := t.f.requiredLocality(asks); !plan.found && rule != nil && rule.MaxDomains != 1 {
+			plan = s.byThreshold(confined)
+		}
 		plans = append(plans, plan)
 		if s.consider(plan); plan.found && len(plan.units) == 0 {
 			break
@@ -281,9 +284,9 @@ func (s *gangSearch) victimSearch(asks []*Ask, units []victimUnit) *victim.Gang 
 func (s *gangSearch) commit(stopping []Holder) ([]Way, bool) {
 	t, asks, victims := s.t, s.best.asks, slices.Concat(s.best.units...)
 	t.evict(victims)
-	placed, unplaced := placeAll(t.f, asks)
+	placed, ok := t.f.placeTogether(asks)
 	if len(placed) == 0 {
-		return nil, len(unplaced) == 0
+		return nil, ok
 	}
 	ways := make([]Way, len(placed))
 	first := map[string]int{} // index of the first Way on each node

@@ -63,7 +63,7 @@ func TestTranscripts(t *testing.T) {
 //	why JOB [as ask]       explains why it does not fit, without placing it
 //	fleet                  prints the free capacity
 type world struct {
-	t      *testing.T
+	t      testing.TB
 	f      *Fleet
 	nodes  map[string]*berthv1.Node
 	last   *berthv1.Node

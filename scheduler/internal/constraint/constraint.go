@@ -156,8 +156,11 @@ func itemSet(list string) map[string]bool {
 	return set
 }
 
+// TopologyPrefix and a level form the attribute that names a node's domain in the network.
+const TopologyPrefix = "topology."
+
 // NodeAttribute looks up an attribute by the name that constraints use: node.id, node.name,
-// node.pool, node.arch, meta.<key>, driver.<name> (the driver's version), driver.<name>.<key>, or
+// node.pool, node.arch, meta.<key>, driver.<name> (the driver's version), driver.<name>.<key>, topology.<level>, or
 // any attribute that the node reports.
 func NodeAttribute(n *berthv1.Node, name string) (string, bool) {
 	switch name {
@@ -176,6 +179,10 @@ func NodeAttribute(n *berthv1.Node, name string) (string, bool) {
 	if key, ok := strings.CutPrefix(name, "meta."); ok {
 		v, ok := n.GetMeta()[key]
 		return v, ok
+	}
+	if level, ok := strings.CutPrefix(name, TopologyPrefix); ok {
+		v := n.DomainAt(level)
+		return v, v != ""
 	}
 	if rest, ok := strings.CutPrefix(name, "driver."); ok {
 		return driverAttribute(n, rest)

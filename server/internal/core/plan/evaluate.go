@@ -58,7 +58,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	w := &work{
 		spec: spec, result: result, outcomes: map[string]*berthv1.GroupOutcome{}, trigger: j.trigger,
 		changes: result.Changes, evals: j.evals, now: now,
-		asks:       splitByVolume(l.view, j.key.namespace, groupAsks(l.view, result.Asks, compiler(j, spec))),
+		asks:       splitByVolume(l.view, j.key.namespace, groupAsks(l.view, result.Asks, l.relaxLocality(j, now, compiler(j, spec)))),
 		deployment: result.Deployment, unplaced: result.Held,
 	}
 	for _, g := range result.Groups {

@@ -72,7 +72,8 @@ func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
 		l.waitForQuota(j, gang, hold)
 		return n
 	}
-	placements, unplaced := l.place(j, true, asksOf(gang, j.work.silent)...)
+	asks := asksOf(gang, j.work.silent)
+	placements, unplaced := l.place(j, true, asks...)
 	if len(unplaced) > 0 {
 		for _, u := range unplaced {
 			gang[u.Ask].overQuota = u.OverQuota
@@ -88,7 +89,7 @@ func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
 	}
 	attempt := gang[0].asks[0].Attempt
 	if attempt > 0 {
-		sortByTopology(placements, l.nodes)
+		l.fleet.SortByTopology(asks, placements)
 	}
 	if attempt > 1 && j.work.spec.RestartsTogether(gang[0].asks[0].Group) {
 		l.stats.gangRestarts.Add(1)

@@ -170,7 +170,7 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	if c.GetStateful() != nil && c.GetOnDisconnect().GetStopAfter().AsDuration() > 0 {
 		fence = &berthv1.DisconnectPolicy{StopAfter: c.GetOnDisconnect().GetStopAfter()}
 	}
-	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads = nil, false, nil, nil, nil
+	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads, c.Locality = nil, false, nil, nil, nil, nil
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
 	c.Backup, c.StandbyCount, c.Power, c.EnforceDisk, c.EnforceEgress = nil, nil, nil, false, false
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
