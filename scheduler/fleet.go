@@ -33,7 +33,9 @@ type Fleet struct {
 	reserved map[string]*berthv1.Reservation
 	quotas   Ledger
 	// holds maps a slot to the holds on that node.
-	holds    map[int32][]*nodeHold
+	holds map[int32][]*nodeHold
+	// steered lists the installed holds that keep their gangs in one domain.
+	steered  []*Hold
 	capacity fleetCapacity
 	empty    emptyFleet
 

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -10,7 +11,7 @@ import (
 // PlaceGang places all asks or none, in the smallest part of the network that has room for them. Unplaced lists only
 // the asks that failed.
 func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
-	rule := f.requiredLocality(asks)
+	rule := cmp.Or(f.requiredLocality(asks), f.steeredLocality(asks))
 	if rule != nil || f.prefersLocality(asks) {
 		if placed := f.placeClose(asks, rule); placed != nil {
 			return placed, nil

@@ -25,6 +25,8 @@ type Hold struct {
 	// inherited is set if the hold replaced an earlier hold for which Progressed reported true.
 	inherited bool
 	planned   time.Time
+	// steered is nil unless the hold keeps a gang without a requirement in one domain.
+	steered *locality
 }
 
 // nodeHold is the part of a hold on one node.
@@ -83,7 +85,7 @@ func (h *Hold) CopyTo(f *Fleet) *Hold {
 	if h == nil {
 		return nil
 	}
-	c := &Hold{f: f, asks: h.asks, inherited: h.inherited, planned: h.planned}
+	c := &Hold{f: f, asks: h.asks, inherited: h.inherited, planned: h.planned, steered: h.steered}
 	for _, n := range h.nodes {
 		if slot := f.Slot(n.id); slot != noSlot && n.installed() {
 			blockers := make(map[string]*blocker, len(n.blockers))
@@ -121,9 +123,14 @@ func (f *Fleet) RenewHold(h *Hold, holdersOn func(nodeID string) []Holder, now t
 	return next
 }
 
-// planHold plans a hold with the preemption search. It replaces each allocation's priority with
-// the rank of its expected exit time, so the allocations that exit first are the cheapest.
 func (f *Fleet) planHold(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
+	plan := func(asks []*Ask) *Hold { return f.earliestHold(asks, holdersOn, now) }
+	return f.steer(plan(asks), plan)
+}
+
+// earliestHold plans a hold with the preemption search. It replaces each allocation's priority with
+// the rank of its expected exit time, so the allocations that exit first are the cheapest.
+func (f *Fleet) earliestHold(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
 	if len(asks) == 0 {
 		return nil
 	}
@@ -187,6 +194,9 @@ func (f *Fleet) newHold(asks []*Ask, ways []Way, now time.Time) *Hold {
 }
 
 func (h *Hold) install() {
+	if h != nil && h.steered != nil {
+		h.f.steered = append(h.f.steered, h)
+	}
 	for _, n := range h.parts() {
 		h.f.holds[n.slot] = append(h.f.holds[n.slot], n)
 		n.held = n.uncovered()
@@ -203,6 +213,9 @@ func (h *Hold) parts() []*nodeHold {
 
 // Release returns the held capacity to the fleet. Further calls have no effect.
 func (h *Hold) Release() {
+	if h != nil && h.steered != nil {
+		h.f.steered = slices.DeleteFunc(h.f.steered, func(o *Hold) bool { return o == h })
+	}
 	for _, n := range h.parts() {
 		if !n.installed() {
 			continue

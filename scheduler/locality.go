@@ -29,6 +29,8 @@ type locality struct {
 	subtree.Rule
 	// wait is how long the requirement lasts. 0: forever.
 	wait time.Duration
+	// preferred is set if the scheduler chose the rule; see Fleet.steer.
+	preferred bool
 }
 
 func localityOf(job *berthv1.Job, group *berthv1.Group) *berthv1.Locality {
@@ -130,6 +132,8 @@ func (f *Fleet) explainLocality(asks []*Ask, l *locality, anywhere []Placement) 
 	detail := fmt.Sprintf("waiting for room for %s %s", units.Count(uint64(len(anywhere)), "instance"), l.describe())
 	remedy := "without its locality requirement, the gang would start now"
 	switch {
+	case l.preferred:
+		remedy = "the gang would start now with a locality that allows more domains"
 	case col.inUse == 0:
 		detail = fmt.Sprintf("no node has a known %s, which the gang's locality requires", domainNouns[l.Level][0])
 	case !spanned[0]:

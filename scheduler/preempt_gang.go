@@ -29,6 +29,9 @@ func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 	if len(asks) == 0 {
 		return nil, true
 	}
+	if t.f.steeredLocality(asks) != nil && t.f.fitsSomewhere(asks) { // a preference is no reason to preempt
+		return nil, false
+	}
 	demand := demandOf(asks)
 	return t.preemptAll(asks, t.f.preemptPolicyOf(asks[0].Group, priority, &demand), searchEffort{tests: maxGangTests, exact: true})
 }
