@@ -27,6 +27,7 @@ func (c *checker) training(job *berthv1.Job) {
 	if job.GetGangRestart() && !job.GetGang() {
 		c.add("gang_restart", "set gang = true next to it", "gang_restart needs a gang")
 	}
+	c.locality(job, job.GetLocality(), job.GetGang(), job.GetGroups(), "locality")
 	if name := job.GetResultGroup(); name != "" {
 		switch g := job.GroupNamed(name); {
 		case job.GetType() != berthv1.Job_batch:
@@ -52,6 +53,28 @@ func (c *checker) training(job *berthv1.Job) {
 	}
 }
 
+// locality checks the requirement, which may be nil, of the gang that consists of some groups.
+func (c *checker) locality(job *berthv1.Job, l *berthv1.Locality, gang bool, groups []*berthv1.Group, path string) {
+	var size uint32
+	for _, g := range groups {
+		size += groupCount(g)
+	}
+	switch {
+	case l == nil:
+	case !gang:
+		c.add(path, `set gang = true next to it, or use a same_property constraint on an attribute such as "topology.switch"`, "locality needs a gang")
+	case job.GetScheduler() != "" && job.GetScheduler() != "berth":
+		c.add(path, "remove one of them", "an external scheduler does not apply locality")
+	case l.GetWait() != nil && l.GetWait().AsDuration() <= 0:
+		c.add(path+".wait", "omit it to wait without a limit, or remove the block", "wait must be positive")
+	case l.GetSegment() == 0:
+	case size%l.GetSegment() != 0:
+		c.add(path+".segment", "", "the gang's %d instances are not a multiple of the segment of %d", size, l.GetSegment())
+	case len(groups) > 0 && !job.RestartsTogether(groups[0]):
+		c.add(path+".segment", "set gang_restart = true", "segments need a gang whose members are replaced together")
+	}
+}
+
 // groupTraining checks the group-level settings.
 func (c *checker) groupTraining(job *berthv1.Job, g *berthv1.Group, path string) {
 	switch {
@@ -74,6 +97,11 @@ func (c *checker) groupTraining(job *berthv1.Job, g *berthv1.Group, path string)
 		c.add(path+".max_parallel", "to limit a rollout, use update { max_parallel }", "only the groups of a batch job can have max_parallel")
 	case job.IsGang(g):
 		c.add(path+".max_parallel", "remove one of them", "a gang cannot have max_parallel, because its instances run together")
+	}
+	if g.GetLocality() != nil && job.GetGang() {
+		c.add(path+".locality", "move it next to the job's gang = true", "the whole job is one gang, so a group cannot have a locality")
+	} else {
+		c.locality(job, g.GetLocality(), g.GetGang(), []*berthv1.Group{g}, path+".locality")
 	}
 	c.checkpoint(job, g, path+".checkpoint")
 	c.backup(g, path+".backup")

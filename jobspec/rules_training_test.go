@@ -22,6 +22,14 @@ func TestTrainingRules(t *testing.T) {
 	for _, tc := range []struct{ job, group, want string }{
 		{batch + `result_group = "g"` + "\n" + `depends_on "a" {}`, "max_parallel = 2\ncheckpoint {}\nreschedule { fatal_exit_codes = [2, 137] }", ""},
 		{"", "gang = true\ngang_restart = true\ngang_preset = \"torchrun\"", ""},
+		{batch + "gang = true\nlocality {\nlevel = \"nvlink\"\nsegment = 2\n}", "count = 4", ""},
+		{"", "gang = true\nlocality {\nlevel = \"switch\"\nwait = \"1h\"\n}", ""},
+		{`locality { level = "switch" }`, "gang = true", "locality needs a gang"},
+		{"", `locality { level = "switch" }`, "locality needs a gang"},
+		{"gang = true", `locality { level = "switch" }`, "a group cannot have a locality"},
+		{batch, "gang = true\ncount = 3\nlocality {\nlevel = \"switch\"\nsegment = 2\n}", "not a multiple of the segment"},
+		{"", "gang = true\nlocality {\nlevel = \"switch\"\nsegment = 1\n}", "replaced together"},
+		{"", "gang = true\nlocality {\nlevel = \"switch\"\nwait = \"0s\"\n}", "wait must be positive"},
 		{"gang_restart = true", "", "gang_restart needs a gang"},
 		{"", "gang_restart = true", "gang_restart needs a gang"},
 		{"gang = true", "gang_restart = true", "a group cannot set gang_restart"},
@@ -81,7 +89,16 @@ func validTraining(job *berthv1.Job) {
 	for i, d := range job.DependsOn {
 		d.Job = fmt.Sprint("other-", i)
 	}
+	validLocality := func(l *berthv1.Locality, gang bool) *berthv1.Locality {
+		if l == nil || !gang || job.Scheduler != "" {
+			return nil
+		}
+		l.Segment, l.Wait = 0, durationpb.New(time.Minute)
+		return l
+	}
+	job.Locality = validLocality(job.Locality, job.Gang)
 	for _, g := range job.Groups {
+		g.Locality = validLocality(g.Locality, g.Gang && !job.Gang)
 		g.GangRestart = g.GangRestart && g.Gang && !job.Gang
 		g.BestEffort = false // excludes most other fields; TestBestEffort covers it
 		if !job.IsGang(g) {

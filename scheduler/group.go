@@ -109,7 +109,7 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	if g.strategy, err = compileStrategy(job.GetStrategy()); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
-	if g.locality, err = compileLocality(localityOf(job, group)); err != nil {
+	if g.locality, err = compileLocality(job.LocalityOf(group)); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
 	if o.Stopped {

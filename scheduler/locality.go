@@ -33,15 +33,6 @@ type locality struct {
 	preferred bool
 }
 
-func localityOf(job *berthv1.Job, group *berthv1.Group) *berthv1.Locality {
-	for _, g := range job.GangOf(group) {
-		if g.GetLocality() != nil {
-			return g.GetLocality()
-		}
-	}
-	return nil
-}
-
 // compileLocality returns nil if l is nil.
 func compileLocality(l *berthv1.Locality) (*locality, error) {
 	if l == nil {

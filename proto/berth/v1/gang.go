@@ -29,6 +29,14 @@ func (x *Job) GangOf(g *Group) []*Group {
 	return []*Group{g}
 }
 
+// LocalityOf returns the locality requirement of the gang that g belongs to, or nil.
+func (x *Job) LocalityOf(g *Group) *Locality {
+	if x.GetGang() {
+		return x.GetLocality()
+	}
+	return g.GetLocality()
+}
+
 // TunnelsGang reports whether the group's instances reach the other members of their gang through a tunnel.
 // That needs all members on their nodes' bridges, and a network namespace for each.
 func (x *Job) TunnelsGang(g *Group) bool {

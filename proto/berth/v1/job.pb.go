@@ -263,6 +263,8 @@ type Job struct {
 	VmDiskMib map[string]uint64 `protobuf:"bytes,600,rep,name=vm_disk_mib,json=vmDiskMib,proto3" json:"vm_disk_mib,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Set while a policy warns that the job's GPUs are idle, and after it has stopped the job.
 	IdleGpus *IdleGPUs `protobuf:"bytes,332,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
+	// With gang = true: how close together in the network the instances of all groups must be.
+	Locality *Locality `protobuf:"bytes,612,opt,name=locality,proto3" json:"locality,omitempty"`
 	// The job gets no new allocations until it is released. Set by sbatch --hold and scontrol hold.
 	Held bool `protobuf:"varint,610,opt,name=held,proto3" json:"held,omitempty"`
 	// The job gets no allocations before this time. Set by sbatch --begin.
@@ -710,6 +712,13 @@ func (x *Job) GetVmDiskMib() map[string]uint64 {
 func (x *Job) GetIdleGpus() *IdleGPUs {
 	if x != nil {
 		return x.IdleGpus
+	}
+	return nil
+}
+
+func (x *Job) GetLocality() *Locality {
+	if x != nil {
+		return x.Locality
 	}
 	return nil
 }
@@ -1847,7 +1856,7 @@ type Group struct {
 	// Servers set it for tenants and in projects. It has no effect on the host's network or a CNI network.
 	// It stays set when an operator changes the job. Operators can set it for other untrusted code.
 	EnforceEgress bool `protobuf:"varint,560,opt,name=enforce_egress,json=enforceEgress,proto3" json:"enforce_egress,omitempty"`
-	// How close together in the network the members of a gang must be.
+	// With gang = true: how close together in the network the instances must be.
 	Locality      *Locality `protobuf:"bytes,600,opt,name=locality,proto3" json:"locality,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3896,7 +3905,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc2\x19\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf9\x19\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -3990,7 +3999,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\vvm_disk_mib\x18\xd8\x04 \x03(\v2\x1c.berth.v1.Job.VmDiskMibEntryB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\tvmDiskMib\x12<\n" +
 	"\tidle_gpus\x18\xcc\x02 \x01(\v2\x12.berth.v1.IdleGPUsB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\bidleGpus\x12\x1f\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x04R\bidleGpus\x125\n" +
+	"\blocality\x18\xe4\x04 \x01(\v2\x12.berth.v1.LocalityB\x04\xf0\xe0\x18\x05R\blocality\x12\x1f\n" +
 	"\x04held\x18\xe2\x04 \x01(\bB\n" +
 	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\x04held\x12F\n" +
 	"\n" +
@@ -4449,16 +4459,16 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*SlurmJob)(nil),              // 51: berth.v1.SlurmJob
 	(*Author)(nil),                // 52: berth.v1.Author
 	(*IdleGPUs)(nil),              // 53: berth.v1.IdleGPUs
-	(*CanaryTraffic)(nil),         // 54: berth.v1.CanaryTraffic
-	(*ScalingTarget)(nil),         // 55: berth.v1.ScalingTarget
-	(*ScalingSchedule)(nil),       // 56: berth.v1.ScalingSchedule
-	(*ScalingInput)(nil),          // 57: berth.v1.ScalingInput
-	(*TopologyPolicy)(nil),        // 58: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 59: berth.v1.Service
-	(*BackupPolicy)(nil),          // 60: berth.v1.BackupPolicy
-	(*Mesh)(nil),                  // 61: berth.v1.Mesh
-	(*PowerPolicy)(nil),           // 62: berth.v1.PowerPolicy
-	(*Locality)(nil),              // 63: berth.v1.Locality
+	(*Locality)(nil),              // 54: berth.v1.Locality
+	(*CanaryTraffic)(nil),         // 55: berth.v1.CanaryTraffic
+	(*ScalingTarget)(nil),         // 56: berth.v1.ScalingTarget
+	(*ScalingSchedule)(nil),       // 57: berth.v1.ScalingSchedule
+	(*ScalingInput)(nil),          // 58: berth.v1.ScalingInput
+	(*TopologyPolicy)(nil),        // 59: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 60: berth.v1.Service
+	(*BackupPolicy)(nil),          // 61: berth.v1.BackupPolicy
+	(*Mesh)(nil),                  // 62: berth.v1.Mesh
+	(*PowerPolicy)(nil),           // 63: berth.v1.PowerPolicy
 	(*VolumeSpec)(nil),            // 64: berth.v1.VolumeSpec
 	(*structpb.Struct)(nil),       // 65: google.protobuf.Struct
 	(*Resources)(nil),             // 66: berth.v1.Resources
@@ -4491,89 +4501,90 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	52,  // 24: berth.v1.Job.modified_by:type_name -> berth.v1.Author
 	35,  // 25: berth.v1.Job.vm_disk_mib:type_name -> berth.v1.Job.VmDiskMibEntry
 	53,  // 26: berth.v1.Job.idle_gpus:type_name -> berth.v1.IdleGPUs
-	49,  // 27: berth.v1.Job.begin_time:type_name -> google.protobuf.Timestamp
-	47,  // 28: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
-	49,  // 29: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	47,  // 30: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	47,  // 31: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	47,  // 32: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	47,  // 33: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	47,  // 34: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	54,  // 35: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
-	55,  // 36: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
-	56,  // 37: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
-	47,  // 38: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
-	47,  // 39: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
-	47,  // 40: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
-	47,  // 41: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
-	47,  // 42: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
-	49,  // 43: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	57,  // 44: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
-	47,  // 45: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	36,  // 46: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	58,  // 47: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	43,  // 48: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	44,  // 49: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	45,  // 50: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	26,  // 51: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	27,  // 52: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	28,  // 53: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	29,  // 54: berth.v1.Group.network:type_name -> berth.v1.Network
-	20,  // 55: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	37,  // 56: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	46,  // 57: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	19,  // 58: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	9,   // 59: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	59,  // 60: berth.v1.Group.services:type_name -> berth.v1.Service
-	12,  // 61: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	10,  // 62: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	47,  // 63: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	17,  // 64: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	16,  // 65: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
-	5,   // 66: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
-	60,  // 67: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	61,  // 68: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	62,  // 69: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
-	63,  // 70: berth.v1.Group.locality:type_name -> berth.v1.Locality
-	64,  // 71: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	65,  // 72: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	38,  // 73: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	66,  // 74: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	43,  // 75: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	47,  // 76: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26,  // 77: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33,  // 78: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	39,  // 79: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23,  // 80: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	47,  // 81: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24,  // 82: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25,  // 83: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18,  // 84: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22,  // 85: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21,  // 86: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	47,  // 87: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	47,  // 88: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	40,  // 89: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	41,  // 90: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	47,  // 91: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	47,  // 92: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	47,  // 93: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	47,  // 94: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	47,  // 95: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	47,  // 96: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	47,  // 97: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	47,  // 98: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	47,  // 99: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	47,  // 100: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32,  // 101: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31,  // 102: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	42,  // 103: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30,  // 104: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	105, // [105:105] is the sub-list for method output_type
-	105, // [105:105] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	54,  // 27: berth.v1.Job.locality:type_name -> berth.v1.Locality
+	49,  // 28: berth.v1.Job.begin_time:type_name -> google.protobuf.Timestamp
+	47,  // 29: berth.v1.Checkpoint.grace:type_name -> google.protobuf.Duration
+	49,  // 30: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	47,  // 31: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	47,  // 32: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 33: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	47,  // 34: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	47,  // 35: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	55,  // 36: berth.v1.UpdateStrategy.traffic:type_name -> berth.v1.CanaryTraffic
+	56,  // 37: berth.v1.Scaling.targets:type_name -> berth.v1.ScalingTarget
+	57,  // 38: berth.v1.Scaling.schedules:type_name -> berth.v1.ScalingSchedule
+	47,  // 39: berth.v1.Scaling.stabilization:type_name -> google.protobuf.Duration
+	47,  // 40: berth.v1.Scaling.idle_after:type_name -> google.protobuf.Duration
+	47,  // 41: berth.v1.Scaling.stop_after:type_name -> google.protobuf.Duration
+	47,  // 42: berth.v1.Scaling.warmup:type_name -> google.protobuf.Duration
+	47,  // 43: berth.v1.Scaling.drain_timeout:type_name -> google.protobuf.Duration
+	49,  // 44: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	58,  // 45: berth.v1.ScalingEvent.inputs:type_name -> berth.v1.ScalingInput
+	47,  // 46: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	36,  // 47: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	59,  // 48: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	43,  // 49: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	44,  // 50: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	45,  // 51: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	26,  // 52: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	27,  // 53: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	28,  // 54: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	29,  // 55: berth.v1.Group.network:type_name -> berth.v1.Network
+	20,  // 56: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	37,  // 57: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	46,  // 58: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	19,  // 59: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	9,   // 60: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	60,  // 61: berth.v1.Group.services:type_name -> berth.v1.Service
+	12,  // 62: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	10,  // 63: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	47,  // 64: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	17,  // 65: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	16,  // 66: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
+	5,   // 67: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
+	61,  // 68: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
+	62,  // 69: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	63,  // 70: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
+	54,  // 71: berth.v1.Group.locality:type_name -> berth.v1.Locality
+	64,  // 72: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	65,  // 73: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	38,  // 74: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	66,  // 75: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	43,  // 76: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	47,  // 77: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26,  // 78: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33,  // 79: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	39,  // 80: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23,  // 81: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	47,  // 82: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24,  // 83: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25,  // 84: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18,  // 85: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22,  // 86: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21,  // 87: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	47,  // 88: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 89: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	40,  // 90: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	41,  // 91: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	47,  // 92: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	47,  // 93: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	47,  // 94: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 95: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 96: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 97: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 98: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 99: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 100: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	47,  // 101: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32,  // 102: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31,  // 103: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	42,  // 104: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30,  // 105: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	106, // [106:106] is the sub-list for method output_type
+	106, // [106:106] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }

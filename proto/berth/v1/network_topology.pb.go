@@ -148,9 +148,9 @@ type Locality struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The kind of domain: "nvlink", "switch", "spine" or "zone". A node without a known switch uses its rack as one.
 	Level string `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"`
-	// Most domains that the group may span. Default: 1, or any number with segment.
+	// Most domains that the gang may span. Default: 1, or any number with segment.
 	MaxDomains uint32 `protobuf:"varint,2,opt,name=max_domains,json=maxDomains,proto3" json:"max_domains,omitempty"`
-	// Divide the group into segments of this many consecutive ranks, each within one domain. It must divide count.
+	// Divide the gang into segments of this many consecutive ranks, each within one domain. It must divide the gang's size.
 	Segment uint32 `protobuf:"varint,3,opt,name=segment,proto3" json:"segment,omitempty"`
 	// Drop the requirement after the job has waited this long. Default: never.
 	Wait          *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
