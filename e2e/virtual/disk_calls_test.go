@@ -73,6 +73,7 @@ var callRules = map[string]callRule{
 	"NodeService/DrainNode":          exercisedBy((*markedVM).drainHost),
 	"NodeService/RemoveNode":         exercisedBy((*markedVM).removeHost),
 	"NodeService/SetNodeEligibility": {harmless: "affects only new placements"},
+	"NodeService/SetNodePlaces":      {harmless: "affects only new placements"},
 	"NodeService/SetNodeTaints":      {harmless: "moves an instance as a drain does"},
 
 	"VMService/EditVM":    {harmless: "submits a job version, as RegisterJob does; see also TestVMsMatchTheirModel"},

@@ -28,6 +28,9 @@ func allows(list []string, value string) bool {
 	return len(list) == 0 || slices.Contains(list, "all") || slices.Contains(list, value)
 }
 
+// AllowsPool reports whether the limits, which may be nil, allow jobs in a node pool.
+func AllowsPool(l *berthv1.Limits, pool string) bool { return allows(l.GetNodePools(), pool) }
+
 func checkJob(l *berthv1.Limits, job *berthv1.Job, refuse func(field, format string, args ...any)) {
 	if l.MaxPriority != nil && job.GetPriority() > l.GetMaxPriority() {
 		refuse("priority", "allows a priority of at most %d, not %d", l.GetMaxPriority(), job.GetPriority())

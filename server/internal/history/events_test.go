@@ -357,3 +357,18 @@ func TestServerEvents(t *testing.T) {
 	l.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ServerRosterSet{ServerRosterSet: roster}}, func(*state.Tx) {})
 	l.expect(l.events(as("admin"), &query{Kind: "cluster"}), "the servers of the cluster have changed: now s1 (abcdefgh), s2 (01234567)")
 }
+
+func TestNodePlaceEvents(t *testing.T) {
+	l := newLab(t)
+	put := func(p *berthv1.NodePlace) {
+		l.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NodePlacesSet{}}, func(tx *state.Tx) { tx.PutNode(&berthv1.Node{Id: "p1", Name: "p1", OperatorPlace: p}) })
+	}
+	put(nil)
+	l.by = alice
+	put(&berthv1.NodePlace{Spine: "s1", Switch: "leaf1"})
+	put(nil)
+	l.expect(l.events(as("admin"), &query{Kind: "node", Name: "p1"}),
+		"node p1 joined the cluster",
+		"alice: changed the place of node p1 in the network: spine s1, switch leaf1",
+		"alice: changed the place of node p1 in the network: cleared")
+}

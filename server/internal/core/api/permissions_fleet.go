@@ -13,6 +13,8 @@ var fleetRules = permit.Rules{
 	"NodeService/SetNodeEligibility":  permit.InCluster(acl.NodeWrite).Idempotent(),
 	"NodeService/DrainNode":           permit.InCluster(acl.NodeWrite).Idempotent(), // a repeat only restarts the deadline
 	"NodeService/SetNodeTaints":       permit.InCluster(acl.NodeWrite).Idempotent(),
+	"NodeService/GetTopology":         permit.Listing(acl.Read).Or(acl.ClusterRead).Computing(),
+	"NodeService/SetNodePlaces":       permit.InCluster(acl.NodeWrite).Idempotent(),
 	"NodeService/RemoveNode":          permit.InCluster(acl.NodeWrite),
 	"NodeService/ClearNodeConditions": permit.InCluster(acl.NodeWrite),
 	"NodeService/ListCrashGroups":     permit.InCluster(acl.ClusterRead),

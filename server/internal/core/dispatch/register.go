@@ -56,7 +56,7 @@ func sameNode(stored, node *berthv1.Node) bool {
 	reported.Status, reported.StatusReason, reported.StatusTime = stored.GetStatus(), stored.GetStatusReason(), stored.GetStatusTime()
 	reported.Eligibility, reported.OperatorTaints, reported.Drain = stored.GetEligibility(), stored.GetOperatorTaints(), stored.GetDrain()
 	reported.Hold, reported.BestEffort = stored.GetHold(), stored.GetBestEffort()
-	reported.VolumeMib = stored.GetVolumeMib()
+	reported.VolumeMib, reported.OperatorPlace = stored.GetVolumeMib(), stored.GetOperatorPlace()
 	reported.SetServerConditions(stored.ServerConditions())
 	reported.CreateRevision, reported.ModifyRevision = stored.GetCreateRevision(), stored.GetModifyRevision()
 	return proto.Equal(stored, reported)

@@ -233,6 +233,9 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.registerAgent(f.NodeRegistered)
 	case *berthv1.LogEntry_NodesChanged:
 		return a.changeNodes(f.NodesChanged)
+	case *berthv1.LogEntry_NodePlacesSet:
+		a.setNodePlaces(f.NodePlacesSet)
+		return nil
 	case *berthv1.LogEntry_AllocsReported:
 		return a.applyReports(f.AllocsReported)
 	case *berthv1.LogEntry_Plan:

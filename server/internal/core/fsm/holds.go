@@ -95,6 +95,7 @@ func (a *applier) succeed(n *berthv1.Node) {
 		return
 	}
 	n.Eligibility, n.Drain, n.OperatorTaints = old.GetEligibility(), old.GetDrain(), old.GetOperatorTaints()
+	n.OperatorPlace = old.GetOperatorPlace()
 	n.Hold = cloneWith(old.GetHold(), func(h *berthv1.NodeHold) { h.AwaitsSuccessor = false })
 	if a.removeNodes([]string{old.GetId()}, false) != nil { // its allocations are not lost yet
 		a.PutNode(cloneWith(old, func(o *berthv1.Node) { o.Hold, o.ModifyRevision = nil, a.Revision() }))

@@ -24,7 +24,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 		n.Status, n.StatusReason, n.StatusTime = berthv1.Node_ready, "", a.timestamp
 		n.OperatorTaints, n.Drain, n.Hold = stored.GetOperatorTaints(), stored.GetDrain(), stored.GetHold()
 		n.SetServerConditions(stored.ServerConditions())
-		n.BestEffort = stored.GetBestEffort()
+		n.BestEffort, n.OperatorPlace = stored.GetBestEffort(), stored.GetOperatorPlace()
 		if stored == nil {
 			a.succeed(n)
 			return

@@ -13,9 +13,10 @@ import (
 //   - re-encrypted variables, because encryption enlarges a variable that may already fill an
 //     entry;
 //   - machines, which can have a large inventory;
+//   - the places of nodes, which are set all or none;
 //   - the volume that stores a deleted VM, whose resource may already fill an entry.
 func SizeLimit(e *berthv1.LogEntry) int {
-	if e.GetPoolVolumeChanged().GetVolume().GetState().GetDeletedVm() != nil {
+	if e.GetPoolVolumeChanged().GetVolume().GetState().GetDeletedVm() != nil || e.GetNodePlacesSet() != nil {
 		return consensus.MaxLargeEntry
 	}
 	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil || e.GetVariableReencrypted() != nil || e.GetMachineChanged() != nil {

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/fleet/place"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -34,6 +35,9 @@ func (b *batch) describeNode(before, after *berthv1.Node) {
 	s.describePools(before, after)
 	if !slices.EqualFunc(before.GetOperatorTaints(), after.GetOperatorTaints(), func(a, b *berthv1.Taint) bool { return proto.Equal(a, b) }) {
 		s.emit(event{action: "updated", detail: "changed taints"})
+	}
+	if p := after.GetOperatorPlace(); !proto.Equal(before.GetOperatorPlace(), p) {
+		s.emit(event{action: "updated", summary: "changed the place of %s in the network", detail: cmp.Or(place.Format(p), "cleared")})
 	}
 	for _, c := range missing(after.GetConditions(), before.GetConditions(), (*berthv1.NodeCondition).GetType) {
 		s.emit(event{action: "faulted", summary: "%s has the condition " + c.GetType(), detail: c.GetMessage(), warning: true})
