@@ -23,7 +23,7 @@ import (
 func Commands(core *cli.App) *cobra.Command {
 	a := &app{core}
 	return a.Group("node", "Inspect, drain and manage nodes", "",
-		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(),
+		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodePlace(),
 		a.Delegate(program.Daemon, "node inventory", "Show the hardware of this host, without a cluster"),
 		a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeMaintain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
 }
@@ -158,6 +158,7 @@ func (a *app) printNode(n *berthv1.Node, parked *berthv1.Incident) {
 	if n.GetEligibility() == berthv1.Node_ineligible && !n.GetHold().GetCordoned() {
 		a.Printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.Paint(ui.Warn, "ineligible"), cli.NodeLabel(n.GetName(), n.GetId()))
 	}
+	a.printPlace(n)
 	a.printTaints(n)
 	a.printConditions(n)
 	a.printUplinks(n)

@@ -18,14 +18,48 @@ import (
 
 func (a *app) nodeTopology() *cobra.Command {
 	var long bool
-	cmd := cli.Query(a.App, "topology NODE", "Show a node's NUMA cells and devices, and their allocations",
-		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Resources shown as free are available to new allocations. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
-		func(ctx context.Context, c *client.Client, args []string) (*berthv1.NodeUsage, error) {
-			return c.Nodes.GetNodeUsage(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
-		}, func(usage *berthv1.NodeUsage) { a.printTopology(usage, long) })
-	cli.RegisterLong(cmd, &long)
+	var cmd *cobra.Command
+	req := &berthv1.GetTopologyRequest{}
+	cmd = a.Remote("topology [NODE]", "Show the network with its free GPUs and jobs, or a node's NUMA cells and devices",
+		"Without NODE, draws the nodes below their zones, spines, switches and NVLink domains. Above 200 nodes, each of the smallest domains is one line. "+
+			"A project's members see the node pools that it may use. Without -namespace, the tree has the jobs of every namespace that you may read.\n\n"+
+			"With NODE, shows its cells and devices, and their allocations. A cell is a NUMA node: a set of CPUs with their local memory and devices. "+
+			"Resources shown as free are available to new allocations. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			if len(args) == 0 {
+				if !cmd.Flags().Changed("namespace") {
+					req.Namespace = "*"
+				}
+				return a.showNetwork(ctx, c, req, long)
+			}
+			if req.GetNodePool() != "" {
+				return cli.UsageError(cmd, "specify either NODE or -pool")
+			}
+			usage, err := c.Nodes.GetNodeUsage(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
+			if err != nil {
+				return err
+			}
+			return a.Show(usage, func() { a.printTopology(usage, long) })
+		})
+	cmd.Flags().BoolVarP(&long, "long", "l", false, "list every node and job; with NODE, show full IDs")
+	cmd.Flags().StringVar(&req.NodePool, "pool", "", "draw only the nodes of this node `pool`")
+	cmd.Example = "  berth node topology\n  berth node topology -pool gpu -json\n  berth node topology gpu1"
 	cmd.ValidArgsFunction = a.CompleteNodes
-	return cmd
+	return a.WithOutput(cmd)
+}
+
+func (a *app) showNetwork(ctx context.Context, c *client.Client, req *berthv1.GetTopologyRequest, long bool) error {
+	network, err := c.Nodes.GetTopology(ctx, req)
+	if err != nil {
+		return err
+	}
+	return a.Show(network, func() {
+		if len(network.GetNodes()) == 0 {
+			a.Printf("No nodes match, or none are visible to you.\n")
+			return
+		}
+		a.Printf("%s\n", strings.Join(drawNetwork(network.GetNodes(), long), "\n"))
+	})
 }
 
 func (a *app) printTopology(u *berthv1.NodeUsage, long bool) {
