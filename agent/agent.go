@@ -21,6 +21,7 @@ import (
 	"github.com/berthd/berth/agent/internal/core/runner"
 	"github.com/berthd/berth/agent/internal/core/session"
 	"github.com/berthd/berth/agent/internal/core/store"
+	"github.com/berthd/berth/agent/internal/device/fabric"
 	"github.com/berthd/berth/agent/internal/fleet/condition"
 	"github.com/berthd/berth/agent/internal/fleet/telemetry"
 	"github.com/berthd/berth/agent/internal/image/imagepeer"
@@ -60,6 +61,7 @@ type Agent struct {
 	chassis   *chassis.Chassis
 	announcer *announce.Announcer
 	sites     *sites.Manager
+	fabric    *fabric.Prober // nil unless the node offers the host's own devices
 	pools     *manager.Manager
 	ceph      *ceph.Host
 	network   *network.Hook
@@ -128,7 +130,7 @@ func New(cfg Config) (*Agent, error) {
 		st.Close()
 		return nil, err
 	}
-	a.sites = a.newSites()
+	a.sites, a.fabric = a.newSites(), a.newFabric()
 	if a.conductor, err = a.newConductor(); err != nil {
 		st.Close()
 		return nil, err

@@ -85,6 +85,7 @@ func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	}
 	a.hardware = reading.Hardware
 	n.Hardware = a.offeredHardware(n.GetHostPorts())
+	a.followNICs(n)
 	a.addAgentState(n)
 	a.publish(n)
 	return responded
@@ -216,6 +217,7 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	}
 	a.chassis.SetAttributes(n.Attributes)
 	a.sites.AddTo(n)
+	a.addPlace(n)
 	n.Attributes[inventory.AttrAgentVersion] = a.cfg.Version
 	delete(n.Attributes, inventory.AttrDNSAddress)
 	if address := a.dnsAddress.Load(); address != nil && *address != "" {

@@ -48,6 +48,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		wg.Go(func() { a.exportLogs(runCtx) })
 	}
 	wg.Go(func() { a.runDevices(runCtx) })
+	wg.Go(func() { a.runFabric(runCtx) })
 	wg.Go(func() { a.runConditions(runCtx) })
 	wg.Go(func() { a.sampleUsage(runCtx) })
 	wg.Go(func() { a.runGovernor(runCtx) })

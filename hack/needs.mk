@@ -25,6 +25,11 @@ qemu: check-files
 ovn:
 	@hack/unpack $(UNPACKED) ovn-northd openvswitch-common openvswitch-switch ovn-common ovn-central ovn-host
 
+.PHONY: fabric
+fabric:
+	@hack/unpack $(UNPACKED) lldpd lldpd
+	@hack/unpack $(UNPACKED) ibsim ibsim-utils libumad2sim0 infiniband-diags
+
 .PHONY: faketime
 faketime:
 	@hack/unpack $(UNPACKED) faketime faketime libfaketime

@@ -117,11 +117,11 @@ func (s *session) sample(g *gpu) gpuwire.GPU {
 		}
 	}
 	s.readLinks(d, &state)
-	state.Fabric = s.fabricProblem(d)
+	s.readFabric(d, &state)
 	if state.MIG, _ = s.migEnabled(d); state.MIG {
 		state.Instances = instances(d)
 	}
-	g.identity.MIG, g.identity.Instances = state.MIG, state.Instances
+	g.identity.MIG, g.identity.Instances, g.identity.Clique = state.MIG, state.Instances, state.Clique
 	return state
 }
 
@@ -147,18 +147,22 @@ func (s *session) readLinks(d nvml.Device, state *gpuwire.GPU) {
 	}
 }
 
-// fabricProblem returns why a GPU has not joined its fabric, or "" if it has or there is none.
-func (s *session) fabricProblem(d nvml.Device) string {
+// readFabric sets the clique of a GPU that has joined its fabric, and otherwise the reason why it has not. After an
+// error, the clique is unchanged.
+func (s *session) readFabric(d nvml.Device, state *gpuwire.GPU) {
 	if !s.has("nvmlDeviceGetGpuFabricInfo") {
-		return ""
+		return
 	}
 	switch info, status := d.GetGpuFabricInfo(); {
 	case status != nvml.SUCCESS, info.State == nvml.GPU_FABRIC_STATE_NOT_SUPPORTED:
-		return ""
 	case info.State != nvml.GPU_FABRIC_STATE_COMPLETED:
-		return gpuwire.FabricNotReady
+		state.Fabric = gpuwire.FabricNotReady
 	case nvml.Return(info.Status) != nvml.SUCCESS:
-		return "registration with Fabric Manager failed: " + nvml.Return(info.Status).Error()
+		state.Fabric = "registration with Fabric Manager failed: " + nvml.Return(info.Status).Error()
+	case info.ClusterUuid == [16]uint8{}: // all hosts with NVSwitches of their own report this
+		state.Clique = ""
+	default:
+		id := info.ClusterUuid
+		state.Clique = fmt.Sprintf("%x-%x-%x-%x-%x.%d", id[:4], id[4:6], id[6:8], id[8:10], id[10:], info.CliqueId)
 	}
-	return ""
 }

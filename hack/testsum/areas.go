@@ -65,7 +65,7 @@ var areas = []area{
 		needs: lab + "qemu debian",
 	},
 	{name: "vm-driver", packages: "drivers/cloudinit drivers/qemu plugins", needs: "utilities qemu containers cloud-init"},
-	{name: "device", packages: "agent/internal/core/inventory", tests: "sriov", needs: "utilities qemu containers"},
+	{name: "device", packages: "agent/internal/core/inventory", tests: "sriov", needs: "utilities qemu containers fabric"},
 	{
 		name: "hosts", packages: "command/fleet/doctor command/fleet/hostsetup internal/lib/distro", tests: "arm64 package standby_guest",
 		needs: "utilities qemu signing",

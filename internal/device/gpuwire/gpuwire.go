@@ -48,6 +48,9 @@ type GPU struct {
 	// Fabric is why the GPU has not joined its NVLink fabric, or empty. CUDA fails to initialize
 	// until it has.
 	Fabric string
+	// Clique names the GPUs of several hosts that reach each other over NVLink, as CLUSTER_UUID.CLIQUE_ID. It is empty
+	// if the GPU's fabric ends at its host.
+	Clique string
 
 	MIG       bool
 	Instances []Instance

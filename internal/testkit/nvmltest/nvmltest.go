@@ -21,6 +21,7 @@ var source string
 // Numbers written to these files in root/control inject faults: mismatch, hang, crash, nvswitch,
 // and lostN, xidN, eccN, noprocessesN, linksdownN, fabricN and fabricstatusN for GPU N. The files
 // processN, graphicsN and mpsN list its processes as lines "PID MiB", or "PID" if the memory is unknown.
+// The file cluster holds the first byte of the fabric's UUID, and cliqueN the clique ID of GPU N.
 func Install(root string) error {
 	for _, dir := range []string{"control", "dev/nvidia-caps", "usr/lib64"} {
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {

@@ -40,6 +40,9 @@ const (
 	AttrMachineVendor  = "machine.vendor"
 	AttrMemoryTotal    = "memory.total"
 	AttrRegion         = "node.region"
+	AttrNVLink         = "node.nvlink"
+	AttrSpine          = "node.spine"
+	AttrSwitch         = "node.switch"
 	AttrNumaCells      = "numa.cells"
 	AttrOSID           = "os.id"
 	AttrOSName         = "os.name"
@@ -77,6 +80,9 @@ var Attributes = []Attribute{
 	{AttrMachineVendor, "Vendor of the host, from DMI."},
 	{AttrMemoryTotal, "Memory of all cells, in MiB."},
 	{AttrRegion, "Region that the agent is configured for."},
+	{AttrNVLink, "Multi-node NVLink domain of the GPUs: NVML's cluster UUID and clique ID."},
+	{AttrSpine, "InfiniBand switch above the leaf switch."},
+	{AttrSwitch, "Leaf switch, from InfiniBand or LLDP."},
 	{AttrNumaCells, "Number of cells (NUMA nodes)."},
 	{AttrOSID, "Identifier of the operating system: debian, fedora."},
 	{AttrOSName, "Human-readable name of the operating system."},

@@ -84,6 +84,7 @@ func (p *Provider) newDevice(kind string, g gpuwire.GPU, f *berthv1.PciFunction)
 	d.Model = g.Name
 	d.Set("driver.version", p.state.DriverVersion)
 	d.Set("compute_capability", g.ComputeCapability)
+	d.Set("clique", g.Clique)
 	switch fault := cmp.Or(p.faults[g.UUID], g.Fault); {
 	case fault != "":
 		d.Fail(fault)

@@ -107,6 +107,7 @@ func TestNVML(t *testing.T) {
 		contains(t, h.Discover(m), "fade:04:00.0 1 waiting for Fabric Manager")
 		contains(t, inject("linksdown4", 0), "fade:04:00.0 1 healthy")
 	})
+	t.Run("NVLink domain", func(t *testing.T) { testNVLinkDomain(t, p, inject) })
 	t.Run("CDI", func(t *testing.T) {
 		p.cdiRoot = h.Root
 		defer func() { p.cdiRoot = "" }()

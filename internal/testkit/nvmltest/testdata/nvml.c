@@ -111,6 +111,8 @@ nvmlReturn_t nvmlDeviceGetNvLinkRemotePciInfo_v2(nvmlDevice_t d, unsigned link, 
 
 nvmlReturn_t nvmlDeviceGetGpuFabricInfo(nvmlDevice_t d, nvmlGpuFabricInfo_t *f) {
 	*f = (nvmlGpuFabricInfo_t){.state = control("fabric", U(d)->gpu, 0), .status = control("fabricstatus", U(d)->gpu, 0)};
+	f->cliqueId = control("clique", U(d)->gpu, 0);
+	for (int i = 0, first = control("cluster", -1, 0); first && i < NVML_GPU_FABRIC_UUID_LEN; i++) f->clusterUuid[i] = first + i;
 	OK;
 }
 
