@@ -28,6 +28,7 @@ import { NewJob } from "./pages/job/NewJob";
 import { Machine } from "./pages/machine/Machine";
 import { Machines } from "./pages/machine/Machines";
 import { Networks } from "./pages/network/Networks";
+import { NetworkTree } from "./pages/node/NetworkTree";
 import { Node } from "./pages/node/Node";
 import { Nodes } from "./pages/node/Nodes";
 import { Overview } from "./pages/Overview";
@@ -205,6 +206,7 @@ function Content() {
         <Route path="/tokens" component={Tokens} />
         <Route path="/policies" component={Policies} />
         <Route path="/queue" component={Queue} />
+        <Route path="/topology" component={NetworkTree} />
         <Route path="/quotas" component={Quotas} />
         <Route path="/images/:tab?">{({ tab }) => <Images tab={tab} />}</Route>
         <Route path="/backups" component={Backups} />

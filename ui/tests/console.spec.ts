@@ -352,6 +352,10 @@ test.describe("development cluster", () => {
     await shot(page, "node-dark");
     await button(page, "Use light theme").click();
 
+    await open(page, "Topology");
+    await expect(page.locator(".place-node", { hasText: "gpu1" })).toContainText("GPUs free");
+    await shot(page, "topology");
+
     await open(page, "Queue");
     await expect(card(page, "Waiting jobs")).toContainText("training");
     await shot(page, "queue");

@@ -3,6 +3,7 @@ import { expect, test } from "@playwright/test";
 import { wordCommands } from "../src/components/commands";
 import { serviceName, sharingWarnings, type ServiceUse } from "../src/pages/job/serviceNames";
 import { containerDefaults, containerSpec } from "../src/pages/job/specs";
+import { placeTree, totalsOf } from "../src/pages/node/places";
 import { replacementObstacle } from "../src/pages/node/replacement";
 import { lacksOtherOwner } from "../src/pages/project/owners";
 import { admitsOutside } from "../src/pages/vm/ingress";
@@ -114,4 +115,15 @@ test("advice names the console's controls, unless a command does more than they 
     "repeat berth vm import",
   ])
     expect(word(advice)).toBe(advice);
+});
+
+test("the network's tree skips unknown levels, and counts only available GPUs as free", () => {
+  const node = (place, available = true) => ({ place, available, gpus: 8, free_gpus: 6, jobs: ["lab/train"] }) as never;
+  const nodes = [node({ spine: "s", switch: "a" }), node({ spine: "s", switch: "a" }, false), node({})];
+  const outline = (domains) => domains.map((d) => [d.title, d.nodes.length, ...outline(d.children)]);
+  expect(outline(placeTree(nodes))).toEqual([
+    ["Spine s", 2, ["Switch a", 2]],
+    ["Spine unknown", 1],
+  ]);
+  expect(totalsOf(nodes)).toEqual({ gpus: 24, free: 12, jobs: 1 });
 });

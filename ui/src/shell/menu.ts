@@ -19,6 +19,7 @@ const menu: Record<string, Entry[]> = {
     ["Packs", "/packs", "read"],
     ["Allocations", "/allocs", "read"],
     ["Queue", "/queue", "read"],
+    ["Topology", "/topology", "read"],
     ["Images", "/images", "read"],
     ["Variables", "/variables", "secret-read"],
     ["SSH keys", kindUrl("ssh_key")],
