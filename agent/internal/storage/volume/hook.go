@@ -63,7 +63,7 @@ func (m *Manager) Recover(_ context.Context, t *hook.Task) error {
 
 // Teardown releases the allocation's subpaths, volumes and claims.
 func (m *Manager) Teardown(ctx context.Context, a *hook.Alloc) error {
-	if err := m.unmountSubpaths(a.ID); err != nil {
+	if err := m.subpaths.Release(a.ID); err != nil {
 		return err
 	}
 	if m.pools != nil {
@@ -150,9 +150,9 @@ func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeM
 	if spec.GetSubpath() != "" {
 		subpath, err := t.Expand("volume_mount.subpath", spec.GetSubpath())
 		if err == nil && running {
-			source = m.subpathTarget(t.ID, source, subpath)
+			source = m.subpaths.Target(t.ID, source, subpath)
 		} else if err == nil {
-			source, err = m.mountSubpath(t.ID, source, subpath, writable)
+			source, err = m.subpaths.Mount(t.ID, source, subpath, writable)
 		}
 		if err != nil {
 			return drivers.Mount{}, err

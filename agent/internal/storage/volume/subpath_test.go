@@ -3,6 +3,8 @@ package volume
 import (
 	"os"
 	"testing"
+
+	"github.com/berthd/berth/agent/internal/core/subpath"
 )
 
 func TestSubpath(t *testing.T) {
@@ -14,7 +16,7 @@ func TestSubpath(t *testing.T) {
 	os.WriteFile(volume+"/file", []byte("text"), 0o644)
 	os.Symlink(outside, volume+"/link")
 	m := newManager(t, map[string]string{"data": volume})
-	m.subpaths = t.TempDir()
+	m.subpaths = subpath.Mounts(t.TempDir())
 	mount := func(access, subpath string) (string, error) {
 		task := mounting("a", "host", access)
 		task.Spec.VolumeMounts[0].Subpath = subpath
@@ -28,7 +30,7 @@ func TestSubpath(t *testing.T) {
 		if err := m.Teardown(t.Context(), &mounting("a", "host", "").Alloc); err != nil {
 			t.Error(err)
 		}
-		if left, _ := os.ReadDir(m.subpaths); len(left) > 0 {
+		if left, _ := os.ReadDir(string(m.subpaths)); len(left) > 0 {
 			t.Errorf("left behind: %v", left)
 		}
 		if _, err := os.Stat(volume + "/moved/written"); err != nil {

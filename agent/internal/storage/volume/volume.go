@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/berthd/berth/agent/internal/core/subpath"
 	"github.com/berthd/berth/agent/internal/storage/directory"
 	"github.com/berthd/berth/agent/internal/storage/manager"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -16,7 +17,7 @@ import (
 
 // Manager tracks the claims on one node. It implements hook.Hook.
 type Manager struct {
-	subpaths    string            // see mountSubpath
+	subpaths    subpath.Mounts
 	hosts       []*berthv1.Volume // as configured
 	probes      singleflight.Group
 	pools       *manager.Manager // may be nil
@@ -38,7 +39,7 @@ func New(dataDir string, hosts map[string]string, log *slog.Logger) (*Manager, e
 		return nil, err
 	}
 	return &Manager{
-		subpaths: subpathsDir, hosts: parsed, directories: directory.New(dataDir, log), claims: map[string][]*berthv1.VolumeGrant{}, started: map[string]bool{},
+		subpaths: subpath.Dir, hosts: parsed, directories: directory.New(dataDir, log), claims: map[string][]*berthv1.VolumeGrant{}, started: map[string]bool{},
 	}, nil
 }
 

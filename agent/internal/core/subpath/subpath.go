@@ -1,4 +1,6 @@
-package volume
+// Package subpath mounts a path below a directory that tasks can change. A driver cannot mount the path itself,
+// because a task could replace it with a symlink to the host's files.
+package subpath
 
 import (
 	"crypto/sha256"
@@ -14,26 +16,32 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// subpathsDir is outside the data directory, where recursive deletions would reach into volumes.
-const subpathsDir = "/run/berth/subpaths"
+// Dir holds the mounts. It is outside the data directory, where recursive deletions would reach into them.
+const Dir Mounts = "/run/berth/subpaths"
 
-// mountSubpath returns a bind mount of a path in a volume. A driver cannot mount the path itself,
-// because a task that shares the volume could replace it with a symlink to the host's files.
-func (m *Manager) mountSubpath(alloc, volume, subpath string, create bool) (string, error) {
+// Mounts is a directory with the mounts of each allocation.
+type Mounts string
+
+// Mount returns a bind mount of a path in a directory. If create is set, it creates missing directories.
+func (m Mounts) Mount(alloc, root, subpath string, create bool) (string, error) {
 	if !filepath.IsLocal(subpath) {
 		return "", problem.New(problem.Invalid, "volume_mount.subpath", "subpath %q is outside the volume", subpath)
 	}
-	fd, st, err := openSubpath(volume, filepath.Clean(subpath), create)
+	fd, st, err := openSubpath(root, filepath.Clean(subpath), create)
 	if err != nil {
 		return "", fmt.Errorf("cannot open subpath %q: %w", subpath, err)
 	}
+	return bind(fd, &st, m.Target(alloc, root, subpath), subpath)
+}
+
+// bind mounts an open file at target, and closes it.
+func bind(fd int, st *unix.Stat_t, target, subpath string) (string, error) {
 	defer unix.Close(fd)
-	target := m.subpathTarget(alloc, volume, subpath)
 	var mounted unix.Stat_t
 	if unix.Stat(target, &mounted) == nil && mounted.Dev == st.Dev && mounted.Ino == st.Ino {
 		return target, nil
 	}
-	err = errors.Join(unmount(target), os.MkdirAll(filepath.Dir(target), 0o700))
+	err := errors.Join(unmount(target), os.MkdirAll(filepath.Dir(target), 0o700))
 	if err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
 		err = os.Mkdir(target, 0o700)
 	} else if err == nil {
@@ -48,15 +56,16 @@ func (m *Manager) mountSubpath(alloc, volume, subpath string, create bool) (stri
 	return target, nil
 }
 
-func (m *Manager) subpathTarget(alloc, volume, subpath string) string {
-	return filepath.Join(m.subpaths, alloc, fmt.Sprintf("%x", sha256.Sum256([]byte(volume+"/"+subpath))))
+// Target returns the result of Mount, without mounting anything.
+func (m Mounts) Target(alloc, root, subpath string) string {
+	return filepath.Join(string(m), alloc, fmt.Sprintf("%x", sha256.Sum256([]byte(root+"/"+subpath))))
 }
 
 // openSubpath returns an O_PATH descriptor of a directory or regular file, without following any
 // symlink. A directory that it creates gets the owner and mode of its parent.
-func openSubpath(volume, subpath string, create bool) (fd int, st unix.Stat_t, err error) {
+func openSubpath(root, subpath string, create bool) (fd int, st unix.Stat_t, err error) {
 	const flags = unix.O_PATH | unix.O_CLOEXEC
-	if fd, err = unix.Open(volume, flags, 0); err != nil {
+	if fd, err = unix.Open(root, flags, 0); err != nil {
 		return -1, st, err
 	}
 	err = unix.Fstat(fd, &st)
@@ -91,8 +100,9 @@ func inherit(parent int, name string, from *unix.Stat_t) error {
 	return errors.Join(unix.Fchown(fd, int(from.Uid), int(from.Gid)), unix.Fchmod(fd, from.Mode&0o7777))
 }
 
-func (m *Manager) unmountSubpaths(alloc string) error {
-	dir := filepath.Join(m.subpaths, alloc)
+// Release removes the mounts of an allocation.
+func (m Mounts) Release(alloc string) error {
+	dir := filepath.Join(string(m), alloc)
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil // the allocation has no subpaths
