@@ -55,6 +55,9 @@ func validateNodePool(p *berthv1.NodePoolPolicy) error {
 	if ratio := p.GetVmCpuRatio(); ratio != 0 && !(ratio >= 1 && ratio <= maxVMCPURatio) {
 		return resource.Invalid("vm_cpu_ratio", "the ratio %v is not between 1 and %d", ratio, maxVMCPURatio).WithRemedy("use 4 to run four virtual CPUs per thread")
 	}
+	if err := validateGRES(p.GetGres()); err != nil {
+		return err
+	}
 	within := func(field string, d *durationpb.Duration, longest time.Duration) error {
 		if d != nil && (d.AsDuration() < time.Second || d.AsDuration() > longest) {
 			return resource.Invalid("best_effort."+field, "%s is not between 1s and %gh", d.AsDuration(), longest.Hours())

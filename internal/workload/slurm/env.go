@@ -48,7 +48,7 @@ func JobEnv(job *berthv1.Job, position uint32, nodes []string) Env {
 	o, user, id := s.GetOptions(), job.GetUnixUser(), s.GetId()+uint64(position)
 	for name, value := range map[string]any{
 		"JOB_ID": id, "JOBID": id, "JOB_NAME": o.GetName(), "JOB_ACCOUNT": job.GetNamespace(), "JOB_PARTITION": job.GetNodePool(),
-		"JOB_USER": user.GetName(), "JOB_UID": user.GetUid(), "JOB_GID": user.GetGid(), "CLUSTER_NAME": "berth",
+		"JOB_USER": user.GetName(), "JOB_UID": user.GetUid(), "JOB_GID": user.GetGid(), "CLUSTER_NAME": ClusterName,
 		"JOB_NODELIST": CompressHosts(nodes), "NODELIST": CompressHosts(nodes), "JOB_NUM_NODES": len(nodes), "NNODES": len(nodes),
 		"SUBMIT_DIR": o.GetSubmitDir(), "SUBMIT_HOST": o.GetSubmitHost(), "NODEID": 0, "PROCID": 0, "LOCALID": 0, "GTIDS": 0,
 		"CPUS_ON_NODE":      s.GetCpusPerNode(),

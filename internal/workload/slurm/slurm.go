@@ -31,8 +31,17 @@ const (
 	SocketFile = "api"
 )
 
+// These variables of a submission carry options of the job's container to its nodes. The names are those of pyxis.
+const (
+	ContainerDirVariable = "PYXIS_CONTAINER_WORKDIR"
+	ContainerEnvVariable = "PYXIS_CONTAINER_ENV"
+)
+
+// ClusterName is the name of every cluster in Slurm's terms.
+const ClusterName = "berth"
+
 // Commands lists the Slurm commands that Berth provides.
-var Commands = []string{"sacct", "sbatch", "scancel", "scontrol", "sinfo", "squeue", "srun"}
+var Commands = []string{"sacct", "sacctmgr", "salloc", "sbatch", "scancel", "scontrol", "sinfo", "squeue", "srun", "sshare"}
 
 // JobName returns the name of a Slurm job's Berth job.
 func JobName(id uint64) string { return JobPrefix + strconv.FormatUint(id, 10) }

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -22,6 +23,9 @@ func (s *Service) SlurmJobs(ctx context.Context, since *timestamppb.Timestamp, v
 	q := &berthv1.ListFinishedJobsRequest{Since: since, PageSize: 1}
 	_, _, err := s.page(ctx, journal.Jobs, q, []string{slurm.JobPrefix}, func(record journal.Record) bool {
 		f := finishedJob(record)
+		for _, element := range f.GetSlurm().GetRecords() { // one that was cancelled while it waited has no time of its own
+			element.EndTime = cmp.Or(element.GetEndTime(), f.GetFinishTime())
+		}
 		return f.GetSlurm() != nil && r.allows(acl.Read, f, record.Revision) && !visit(f.GetSlurm())
 	})
 	return err

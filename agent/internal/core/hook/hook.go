@@ -61,6 +61,9 @@ type Follower interface {
 	Updated(ctx context.Context, t *Task, applied *drivers.Task) error
 }
 
+// StopObserver is a hook that acts just before a task gets its kill signal. It must not block.
+type StopObserver interface{ Stopping(t *Task) }
+
 // Refresher is a hook that keeps its output, such as rendered files, up to date while a task runs.
 type Refresher interface {
 	// Refresh runs after a call to Task.Wake, and at the time in the last Refreshed.Next. It may

@@ -186,6 +186,15 @@ func (s *taskHooks) refresh(ctx context.Context) error {
 	return nil
 }
 
+// stopping notifies the hooks that the task is about to get its kill signal.
+func (s *taskHooks) stopping(d drivers.Driver) {
+	for i, h := range s.t.m.hooks {
+		if o, ok := h.(hook.StopObserver); ok {
+			o.Stopping(s.input(i, d))
+		}
+	}
+}
+
 // discard drops the results of a dead task, which may contain secrets.
 func (s *taskHooks) discard() {
 	s.reportNetwork(drivers.Network{})

@@ -40,6 +40,7 @@ func (t *task) doStop(ctx context.Context) error {
 		t.event("killing", formatKill(dt, reason))
 		t.publish(false)
 	}
+	t.hooks.stopping(d)
 	err = d.Stop(stopCtx, dt.ID, dt.KillSignal, dt.KillTimeout)
 	if err != nil && !problem.Is(err, problem.NotFound) {
 		if !wasCancelled(stopCtx, err) {

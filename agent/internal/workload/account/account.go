@@ -87,6 +87,9 @@ func (h Hook) Setup(_ context.Context, t *hook.Task) (hook.Result, error) {
 		}
 		r.Mounts = append(r.Mounts, m)
 	}
+	if err := addContainerMounts(t, &r); err != nil {
+		return hook.Result{}, err
+	}
 	return r, nil
 }
 

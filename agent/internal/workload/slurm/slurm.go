@@ -3,13 +3,16 @@
 package slurm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -48,9 +51,6 @@ func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	job := t.Job.GetSlurm()
 	if job.GetSecrets().GetEncrypted() != nil {
 		return hook.Result{}, problem.New(problem.Invalid, "", "the server could not decrypt the job's script").WithRemedy("see berth operator keyring status")
-	}
-	if job.GetOptions().GetNoRequeue() && slurm.Restarts(t.Assigned) > 0 {
-		return hook.Result{}, problem.New(problem.Invalid, "", "the job was interrupted, and has --no-requeue")
 	}
 	roster := &berthv1.GangRoster{Size: 1, Members: []*berthv1.GangMember{{NodeName: t.Node.GetName(), Address: ownAddress(t)}}}
 	if t.Job.GetGang() {
@@ -118,7 +118,10 @@ func launchOf(t *hook.Task, roster *berthv1.GangRoster) *stepd.Launch {
 	}
 	l.Command = append([]string{stepd.Dir + "/" + stepd.ScriptFile}, secrets.GetArgs()...)
 	if l.Attached = o.GetInteractive(); l.Attached {
-		if l.Command = secrets.GetArgs(); l.Command[0] != stepd.BinDir+"/srun" {
+		switch l.Command = secrets.GetArgs(); {
+		case l.Command[0] == stepd.BinDir+"/salloc" && len(l.Command) > 1: // its command is not a step
+			l.Command = l.Command[1:]
+		case l.Command[0] != stepd.BinDir+"/srun":
 			maps.Copy(env, slurm.Step{Nodes: nodes[:1], Counts: []uint32{1}}.TaskEnv(0, 0))
 		}
 	}
@@ -127,14 +130,14 @@ func launchOf(t *hook.Task, roster *berthv1.GangRoster) *stepd.Launch {
 		Name: o.GetName(), User: t.Job.GetUnixUser().GetName(), Node: nodes[0],
 	}
 	l.JobID, l.Node = strconv.FormatUint(fields.JobID, 10), nodes[0]
-	if limit := t.Job.GetMaxRunTime(); limit != nil {
-		l.Deadline = int(t.Assigned.GetCreateTime().AsTime().Add(limit.AsDuration()).Unix())
-	}
 	if len(o.GetArray()) > 0 {
 		fields.ArrayTask = o.GetArray()[position]
 	}
 	l.Env, l.JobEnv, l.Dir, l.Append = secrets.GetEnvironment(), env.List(), o.GetWorkDir(), o.GetAppend() || restarts > 0
 	l.Input, l.Output, l.Error = fields.Path(l.Dir, o.GetInput()), fields.Path(l.Dir, o.GetOutput()), fields.Path(l.Dir, o.GetError())
+	if l.Login = o.GetLoginEnvironment(); l.Image {
+		applyContainerOptions(l)
+	}
 	if o.GetSignal() != "" {
 		l.Signal, _ = drivers.ParseSignal(o.GetSignal()) // the servers have checked it
 	}
@@ -142,6 +145,17 @@ func launchOf(t *hook.Task, roster *berthv1.GangRoster) *stepd.Launch {
 		l.SignalTarget = stepd.ToScript
 	}
 	return l
+}
+
+// applyContainerOptions sets the directory in the container, and lets the named variables override the image's.
+func applyContainerOptions(l *stepd.Launch) {
+	env := slurm.EnvOf(l.Env)
+	l.Dir = cmp.Or(env[slurm.ContainerDirVariable], l.Dir)
+	for name := range strings.SplitSeq(env[slurm.ContainerEnvVariable], ",") {
+		if value, ok := env[name]; ok {
+			l.JobEnv = slices.Insert(l.JobEnv, 0, name+"="+value)
+		}
+	}
 }
 
 // write replaces dir with the files and the links to the commands. They need not survive a reboot.

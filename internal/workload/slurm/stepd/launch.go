@@ -28,9 +28,10 @@ type Launch struct {
 	Attached bool
 	// Image is set if the task's PATH is that of a container image.
 	Image bool
-	// JobID and Node appear in the messages about the job's end. Deadline is its time limit in Unix seconds, or 0.
+	// JobID and Node appear in the messages about the job's end.
 	JobID, Node string
-	Deadline    int
+	// Login is set if Env extends the user's login environment.
+	Login bool
 }
 
 // Encode returns NUL-separated entries, each with a letter that names its field.
@@ -57,7 +58,7 @@ func (l *Launch) Encode() []byte {
 	add('S', l.Stack)
 	add('J', l.JobID)
 	add('N', l.Node)
-	add('D', strconv.Itoa(l.Deadline))
+	add('L', strconv.FormatBool(l.Login))
 	return data
 }
 
@@ -77,7 +78,7 @@ func Decode(data []byte) *Launch {
 	return &Launch{
 		Command: fields['c'], Env: fields['e'], JobEnv: fields['j'], Dir: text('d'), Input: text('0'), Output: text('1'), Error: text('2'),
 		Append: text('a') == "true", Umask: number('u'), Signal: syscall.Signal(number('s')), SignalTarget: text('t'),
-		Attached: text('w') == "true", Image: text('i') == "true", Stack: text('S'), JobID: text('J'), Node: text('N'), Deadline: number('D'),
+		Attached: text('w') == "true", Image: text('i') == "true", Stack: text('S'), JobID: text('J'), Node: text('N'), Login: text('L') == "true",
 	}
 }
 
@@ -144,6 +145,14 @@ func (l *Launch) start() int {
 		return 0
 	}
 	os.Stderr = files[2]
+	if l.Login {
+		login, err := loginEnvironment(l.Env, os.Environ(), Program+" "+SaveEnv, RunDir+"/login", loginTimeout)
+		if err != nil {
+			fail("cannot load the login environment: " + err.Error())
+			return 0
+		}
+		l.Env = append(login, l.Env...)
+	}
 	env, path := l.environment(os.Environ())
 	pid, err := syscall.ForkExec(LookPath(l.Command[0], path, l.Dir), l.Command, &syscall.ProcAttr{
 		Dir: l.Dir, Env: env, Files: []uintptr{files[0].Fd(), files[1].Fd(), files[2].Fd()}, Sys: &syscall.SysProcAttr{Setpgid: !l.Attached},

@@ -21,6 +21,8 @@ var Helper = reexec.Process{
 			number, _ := strconv.Atoi(args[3]) // 0 sends nothing
 			send(args[2], syscall.Signal(number))
 			return 0
+		case len(args) == 3 && args[1] == SaveEnv:
+			return saveEnvironment(args[2])
 		}
 		return launch(len(args) == 2 && args[1] == Attach)
 	},

@@ -12,9 +12,6 @@ import (
 
 // These messages are Slurm's, because users and their tools search a job's output for them.
 
-// clockSkew is how far the node's clock may be behind that of the server which enforces the time limit.
-const clockSkew = 2
-
 // outOfMemory is the status of a job that has lost a process to its memory limit, but whose script has succeeded.
 const outOfMemory = syscall.WaitStatus(125 << 8)
 
@@ -22,8 +19,8 @@ func report(message string) { _, _ = os.Stderr.WriteString("slurmstepd: error: "
 
 func (l *Launch) reportCancelled(now time.Time) {
 	cause := ""
-	if l.Deadline > 0 && now.Unix() >= int64(l.Deadline-clockSkew) {
-		cause = " DUE TO TIME LIMIT"
+	if text, _ := os.ReadFile(Dir + "/" + CauseFile); len(text) > 0 {
+		cause = " DUE TO " + string(text)
 	}
 	if l.JobID != "" {
 		report("*** JOB " + l.JobID + " ON " + l.Node + " CANCELLED AT " + now.Format("2006-01-02T15:04:05") + cause + " ***")

@@ -26,17 +26,21 @@ const (
 	RunDir = "/local/.slurm"
 )
 
-// Name is the base name of Program, and Attach and Signal are its subcommands.
+// Name is the base name of Program, and the others are its subcommands.
 const (
 	Name   = "berth-stepd"
 	Attach = "attach"
 	Signal = "signal"
+	// SaveEnv writes its environment to the file that its argument names.
+	SaveEnv = "save-env"
 )
 
 // The files in Dir.
 const (
 	LaunchFile = "launch"
 	ScriptFile = "script"
+	// CauseFile has the cause of a stop other than a cancellation. The agent writes it before the signal.
+	CauseFile = "cause"
 )
 
 // The targets of a signal.

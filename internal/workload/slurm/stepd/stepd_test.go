@@ -11,7 +11,7 @@ import (
 func TestLaunchIsReadBack(t *testing.T) {
 	want := &Launch{
 		Command: []string{"sh", "", "a b"}, Env: []string{"A=1"}, JobEnv: []string{"B=\n"}, Dir: "/w", Input: "/i", Output: "/o", Error: "/e", Append: true,
-		Umask: 0o22, Stack: "8388608", Signal: 10, SignalTarget: ToSteps, Attached: true, Image: true, JobID: "7", Node: "n1", Deadline: 1800000000,
+		Umask: 0o22, Stack: "8388608", Signal: 10, SignalTarget: ToSteps, Attached: true, Image: true, JobID: "7", Node: "n1", Login: true,
 	}
 	if got := Decode(want.Encode()); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)

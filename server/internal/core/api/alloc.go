@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/workload/slurm"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
@@ -116,7 +117,7 @@ func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest
 
 // manualStop returns the change for an operator's stop request.
 func manualStop(alloc *berthv1.Alloc, job *berthv1.Job, node *berthv1.Node, q *berthv1.StopAllocRequest) (*berthv1.AllocChange, error) {
-	change := &berthv1.AllocChange{AllocId: alloc.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: "stopped by a user"}
+	change := &berthv1.AllocChange{AllocId: alloc.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: slurm.ReasonStoppedByUser}
 	if q.GetReschedule() {
 		if t := job.GetType(); t == berthv1.Job_system || t == berthv1.Job_sysbatch {
 			return nil, problem.New(problem.Invalid, "reschedule", "%s belongs to a %s job, which has one instance on every node", alloc.Name(), t).

@@ -137,10 +137,13 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 	job, now := proto.CloneOf(r.job), time.Now()
 	clearServerSet(job)
 	job.UnixUser, job.Slurm, job.ByTenant = r.job.GetUnixUser(), r.job.GetSlurm(), r.job.GetByTenant() // set by admission
-	job.VmDiskMib = r.job.GetVmDiskMib()
+	job.VmDiskMib, job.Held, job.BeginTime = r.job.GetVmDiskMib(), r.job.GetHeld(), r.job.GetBeginTime()
 	job.Source, job.Restore, job.UpdatedBy = r.job.GetSource(), r.restore, r.updatedBy
 	job.Version, job.RevertedTo = r.stored.GetVersion()+1, r.revertedTo
 	job.SubmitTime, job.ModifiedBy = timestamppb.New(now), s.a.author(ctx)
+	if r.stored.GetSlurm() != nil && !r.stored.GetStopped() && r.stored.GetStatus() != berthv1.Job_dead { // scontrol update keeps it
+		job.SubmitTime = r.stored.GetSubmitTime()
+	}
 	if job.GetSchedule() != nil {
 		job.LastScheduled = timestamppb.New(schedule.Begin(job, r.stored, now))
 	}

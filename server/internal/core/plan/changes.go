@@ -261,6 +261,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 	}
 	if before.Exists() && !before.Terminal() && !(after.Exists() && !after.Terminal()) {
 		l.drains.Recheck(row.NodeID())
+		l.wakeCorresponding(row.Namespace(), row.Job(), now)
 	}
 	switch {
 	case !before.Exists():

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"context"
+	"iter"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -44,6 +45,7 @@ func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, 
 		FitsInPlace: fitsInPlace(fleet, j, spec),
 		Now:         now,
 		OtherJob:    func(name string) *berthv1.Job { return view.Job(key.namespace, name) },
+		OtherAllocs: func(name string) iter.Seq[*berthv1.Alloc] { return view.AllocsByJob(key.namespace, name) },
 		Reservation: recurringReservation(view, spec),
 	}
 }

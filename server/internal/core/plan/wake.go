@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/workload/queuepolicy"
+	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/queue"
@@ -253,8 +254,18 @@ func (l *Loop) wakePlacementGroups(j *job, now time.Time) {
 // wakeDependents schedules an evaluation of the pending jobs that depend on a job that has changed.
 func (l *Loop) wakeDependents(changed *berthv1.Job, now time.Time) {
 	namespace := changed.GetNamespace()
+	l.wakeCorresponding(namespace, changed.GetName(), now)
 	for name := range l.view.Dependents(namespace, changed.GetName()) {
 		if j := l.jobs[jobKey{namespace, name}]; j != nil && l.view.Job(namespace, name).GetStatus() == berthv1.Job_pending {
+			l.schedule(j, now, berthv1.Evaluation_job_changed)
+		}
+	}
+}
+
+// wakeCorresponding schedules an evaluation of the Slurm arrays whose elements wait for those of a job.
+func (l *Loop) wakeCorresponding(namespace, changed string, now time.Time) {
+	for name := range l.view.Dependents(namespace, changed) {
+		if j := l.jobs[jobKey{namespace, name}]; j != nil && slurm.CorrespondsTo(l.view.Job(namespace, name), changed) {
 			l.schedule(j, now, berthv1.Evaluation_job_changed)
 		}
 	}

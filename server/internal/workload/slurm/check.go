@@ -60,10 +60,36 @@ func check(o *berthv1.SlurmOptions, secrets *berthv1.SlurmSecrets) error {
 		return invalid("--array", "an array has at most %d distinct task IDs, in ascending order", slurm.MaxArray)
 	case o.GetSignalLead().AsDuration() > maxLead:
 		return invalid("--signal", "the signal can be sent at most %.0f seconds before the time limit", maxLead.Seconds())
-	case strings.HasSuffix(o.GetContainerImage(), ".sqsh") || strings.HasPrefix(o.GetContainerImage(), "/"):
-		return problem.New(problem.Unsupported, "--container-image", "image files are not supported").WithRemedy("push the image to a registry, and name it there")
 	case o.GetSignal() != "" && unix.SignalNum(o.GetSignal()) == 0:
 		return invalid("--signal", "unknown signal %.40q", o.GetSignal())
+	}
+	return checkSchedule(o)
+}
+
+// checkSchedule refuses invalid options about when and where a job starts.
+func checkSchedule(o *berthv1.SlurmOptions) error {
+	switch {
+	case o.GetBegin() != nil && !o.GetBegin().IsValid():
+		return problem.New(problem.Invalid, "--begin", "the time is out of range")
+	case max(o.GetSwitches(), o.GetSegment()) > maxCount || o.GetSwitchesWait().AsDuration() < 0:
+		return problem.New(problem.Invalid, "options", "the number of switches, their wait or the segment is out of range")
+	}
+	return nil
+}
+
+// checkContainer refuses a container that cannot have its image or its mounts.
+func checkContainer(o *berthv1.SlurmOptions, user *berthv1.UnixUser) error {
+	switch image, mounts := o.GetContainerImage(), len(o.GetContainerMounts()); {
+	case slices.Contains([]string{".sqsh", ".squashfs", ".sif"}, path.Ext(image)):
+		return problem.New(problem.Unsupported, "--container-image", "SquashFS and SIF images are not supported").
+			WithRemedy("name an image in a registry, or an archive from docker save")
+	case mounts > 0 && image == "":
+		return problem.New(problem.Invalid, "--container-mounts", "the option needs --container-image")
+	case mounts > unixuser.MaxDirectories:
+		return problem.New(problem.Invalid, "--container-mounts", "a container has at most %d mounts", unixuser.MaxDirectories)
+	}
+	if _, err := slurm.CheckMounts(o.GetContainerMounts(), user.GetSharedDirectories()); err != nil {
+		return problem.New(problem.Invalid, "--container-mounts", "%w", err)
 	}
 	return nil
 }

@@ -34,7 +34,7 @@ var signalTargets = map[berthv1.ControlSlurmJobRequest_Action]string{
 func (s *Service) ControlSlurmJob(ctx context.Context, q *berthv1.ControlSlurmJobRequest) (*berthv1.ControlSlurmJobResponse, error) {
 	for try := 1; ; try++ {
 		finished, err := s.control(ctx, q)
-		if !problem.Is(err, problem.Conflict) || q.GetAction() != berthv1.ControlSlurmJobRequest_cancel || try == controlAttempts {
+		if !problem.Is(err, problem.Conflict) || q.GetAction() != berthv1.ControlSlurmJobRequest_cancel && !isChange(q) || try == controlAttempts {
 			return &berthv1.ControlSlurmJobResponse{Finished: finished}, err
 		}
 	}
@@ -64,7 +64,8 @@ func (s *Service) controlJob(ctx context.Context, view *state.View, job *berthv1
 	if err := runas.Authorize(ctx, job); err != nil {
 		return false, err
 	}
-	positions, allocs, err := unfinished(job, record.Status(view, job), q)
+	status := record.Status(view, job)
+	positions, allocs, err := unfinished(job, status, q)
 	if err != nil || len(positions) == 0 || job.GetStopped() {
 		return err == nil, err
 	}
@@ -73,6 +74,8 @@ func (s *Service) controlJob(ctx context.Context, view *state.View, job *berthv1
 		return false, s.signal(ctx, allocs, target, q.GetSignalName())
 	case q.GetAction() == berthv1.ControlSlurmJobRequest_requeue:
 		return false, s.requeue(ctx, job, allocs)
+	case isChange(q):
+		return false, s.change(ctx, view, job, status, len(positions), q)
 	case q.GetAction() != berthv1.ControlSlurmJobRequest_cancel:
 		return false, problem.New(problem.Invalid, "action", "no action specified")
 	case job.GetSlurm().Element != nil, q.GetId() == job.GetSlurm().GetId() && len(q.GetArrayTasks()) == 0:

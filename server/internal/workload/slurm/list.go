@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/workload/slurm"
 	"github.com/berthd/berth/problem"
@@ -46,7 +47,9 @@ func (s *Service) ListSlurmJobs(ctx context.Context, q *berthv1.ListSlurmJobsReq
 			resp.NextPageToken = strconv.FormatUint(id, 10)
 			break
 		}
-		resp.Jobs = append(resp.Jobs, found[id])
+		if resp.Jobs = append(resp.Jobs, found[id]); q.GetIncludeFinished() {
+			s.addUsage(found[id], time.Now())
+		}
 	}
 	return resp, nil
 }
@@ -75,6 +78,7 @@ func (s *Service) collect(ctx context.Context, q *berthv1.ListSlurmJobsRequest) 
 			continue
 		}
 		status := record.Status(view, job)
+		explainBegin(status, job.GetBeginTime(), time.Now())
 		explainQuota(status, hardQuota(view.Namespace(job.GetNamespace())))
 		// The allocations of a finished job may have been garbage-collected.
 		if !dead || !slices.ContainsFunc(status.GetRecords(), func(r *berthv1.SlurmRecord) bool { return r.GetAllocId() == "" }) {
@@ -96,6 +100,15 @@ func (s *Service) collect(ctx context.Context, q *berthv1.ListSlurmJobsRequest) 
 		return len(ids) == 0 || len(missing) > 0
 	})
 	return joinArrays(found), err
+}
+
+// explainBegin replaces the reason of a job whose begin time has not come.
+func explainBegin(status *berthv1.SlurmJobStatus, begin *timestamppb.Timestamp, now time.Time) {
+	for _, r := range status.GetRecords() {
+		if waitsForResources(r) && begin.AsTime().After(now) {
+			r.Reason, r.ExpectedStart = "BeginTime", begin
+		}
+	}
 }
 
 // joinArrays returns jobs by ID. The elements of a split array become the records of the first.

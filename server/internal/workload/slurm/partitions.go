@@ -6,9 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/acl"
 	"github.com/berthd/berth/server/internal/workload/runas"
 )
 
@@ -37,10 +40,10 @@ func describeNode(n *berthv1.Node) *berthv1.SlurmNode {
 
 func poolOf(n *berthv1.Node) string { return cmp.Or(n.GetPool(), "default") }
 
-// nodesIn returns the sizes of a pool's nodes, whether or not they are available.
-func nodesIn(view *state.View, pool string) (nodes []*berthv1.SlurmNode) {
+// nodesIn returns the sizes of a pool's nodes that have the devices, whether or not they are available.
+func nodesIn(view *state.View, pool string, devices map[string]uint32) (nodes []*berthv1.SlurmNode) {
 	for n := range view.Nodes("") {
-		if poolOf(n) != pool {
+		if poolOf(n) != pool || !hasDevices(n, devices) {
 			continue
 		}
 		if d := describeNode(n); d != nil {
@@ -65,7 +68,11 @@ func (s *Service) ListSlurmPartitions(ctx context.Context, _ *berthv1.ListSlurmP
 			}
 		}
 		d.AllocatedCpus = uint32((use.CPUMilli + 999) / 1000)
+		d.AllocatedGpus, d.AllocatedMemoryMib = min(uint32((use.DevicesMilli["gpu"]+999)/1000), d.GetGpus()), use.MemoryMiB
 		d.State = nodeState(n, d)
+		d.Reason = nodeReason(n, d.GetState(), rpc.PermissionsOf(ctx).Holds(acl.ClusterRead, ""))
+		policy := fleetkind.PoolPolicy(view.Resource, poolOf(n))
+		d.DefaultTime, d.MaxTime = cmp.Or(policy.GetDefaultRunTime(), policy.GetMaxRunTime()), policy.GetMaxRunTime()
 		resp.Nodes = append(resp.Nodes, d)
 	}
 	slices.SortFunc(resp.Nodes, func(a, b *berthv1.SlurmNode) int {
@@ -89,4 +96,17 @@ func nodeState(n *berthv1.Node, d *berthv1.SlurmNode) string {
 		return "mixed"
 	}
 	return "allocated"
+}
+
+// nodeReason returns why a node takes no jobs. Only those who may read the node see an operator's text.
+func nodeReason(n *berthv1.Node, state string, mayRead bool) string {
+	switch {
+	case state == "down":
+		return "Not responding"
+	case state != "draining" && state != "drained":
+		return ""
+	case mayRead && n.GetDrain().GetReason() != "":
+		return n.GetDrain().GetReason()
+	}
+	return "Closed to new jobs"
 }

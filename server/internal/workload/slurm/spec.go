@@ -1,6 +1,9 @@
 package slurm
 
 import (
+	"maps"
+	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -105,13 +108,16 @@ func group(s *berthv1.SlurmJob, name string, count uint32) *berthv1.Group {
 			task.Resources.Devices[0].Constraints = []*berthv1.Constraint{{Attribute: "model", Operator: "matches", Value: modelPattern(o.GetGpuModel())}}
 		}
 	}
+	for _, kind := range slices.Sorted(maps.Keys(o.GetGres())) {
+		task.Resources.Devices = append(task.Resources.Devices, &berthv1.DeviceAsk{Kind: kind, Count: o.GetGres()[kind]})
+	}
 	g := &berthv1.Group{
 		Name: name, Count: &count, Tasks: []*berthv1.Task{task}, WholeNode: o.GetExclusive(), DiskMib: o.GetTmpMib(),
 		Restart: &berthv1.RestartPolicy{Attempts: new(uint32(0))}, Reschedule: &berthv1.ReschedulePolicy{Attempts: new(uint32(0))},
 	}
 	if image := o.GetContainerImage(); image != "" {
 		task.Driver, task.Config.Fields = "container", map[string]*structpb.Value{
-			"image":      structpb.NewStringValue(strings.Replace(strings.TrimPrefix(image, "docker://"), "#", "/", 1)), // pyxis writes REGISTRY#IMAGE
+			"image":      structpb.NewStringValue(imageReference(image)),
 			"entrypoint": structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{structpb.NewStringValue(stepd.Program)}}),
 		}
 	}
@@ -119,4 +125,12 @@ func group(s *berthv1.SlurmJob, name string, count uint32) *berthv1.Group {
 		g.Checkpoint = &berthv1.Checkpoint{Signal: stepd.WarningSignal, Grace: durationpb.New(max(o.GetSignalLead().AsDuration(), time.Second))}
 	}
 	return g
+}
+
+// imageReference returns the container driver's name of an image. pyxis writes a file's path, or REGISTRY#IMAGE.
+func imageReference(image string) string {
+	if path.IsAbs(image) {
+		return "oci-archive:" + image // the driver reads Docker's archives too
+	}
+	return strings.Replace(strings.TrimPrefix(image, "docker://"), "#", "/", 1)
 }

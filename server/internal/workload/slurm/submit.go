@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/workload/slurm"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -40,7 +41,7 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 	if sized.GetOptions().GetTmpMib() == 0 {
 		sized.Options.TmpMib = defaultScratch(sized.GetCpusPerNode(), diskPerCPU(view, pool), quota)
 	}
-	dependencies, err := s.dependencies(ctx, view, namespace, q.GetOptions(), user)
+	dependencies, err := s.dependencies(ctx, view, namespace, sized.GetOptions(), user)
 	if err = cmp.Or(err, checkSplit(sized, len(dependencies))); err != nil {
 		return nil, err
 	}
@@ -49,8 +50,7 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 	}
 	resp := &berthv1.SubmitSlurmJobResponse{Id: sized.GetId(), Namespace: namespace, Job: slurm.JobName(sized.GetId())}
 	for _, part := range split(sized) {
-		job := spec(part, namespace, pool)
-		useHostNetwork(job, rpc.LimitsOf(ctx, view, namespace))
+		job := specIn(ctx, view, part, namespace, pool)
 		job.DependsOn, job.UnixUser = slices.Concat(dependencies, earlierElements(part)), q.GetUnixUser()
 		var admitted *berthv1.Job
 		if admitted, resp.Warnings, err = s.register(ctx, q, part, job); err != nil {
@@ -68,8 +68,30 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 	return resp, nil
 }
 
+// specIn returns the job for a part of a sized request, with the settings that depend on its namespace and pool.
+func specIn(ctx context.Context, view *state.View, part *berthv1.SlurmJob, namespace, pool string) *berthv1.Job {
+	job := spec(part, namespace, pool)
+	useHostNetwork(job, rpc.LimitsOf(ctx, view, namespace))
+	// No group has all of the job's nodes. The locality of one applies to the whole gang.
+	job.Groups[0].Locality = locality(part.GetOptions(), func() bool { return hasNVLink(view, pool) })
+	return job
+}
+
+// sizeIn is like size for the nodes of a pool that have the requested devices.
+func sizeIn(view *state.View, asked *berthv1.SlurmOptions, pool string) (*berthv1.SlurmJob, error) {
+	o, err := resolveGRES(asked, fleetkind.PoolPolicy(view.Resource, pool).GetGres())
+	if err != nil {
+		return nil, err
+	}
+	nodes := nodesIn(view, pool, o.GetGres())
+	if len(nodes) == 0 && len(o.GetGres()) > 0 {
+		return nil, errNoDevices(o.GetGres(), pool)
+	}
+	return size(o, pool, nodes)
+}
+
 // optionOf maps the ends of a job's fields to the options that set them.
-var optionOf = map[string]string{".whole_node": "--exclusive", ".network.mode": "--nodes", ".max_run_time": "--time", ".node_pool": "--partition"}
+var optionOf = map[string]string{".whole_node": "--exclusive", ".network.mode": "--nodes", ".max_run_time": "--time", ".node_pool": "--partition", ".locality.segment": "--segment"}
 
 // nameOption rewrites a refusal of a field, which the user has not written, as one of its option.
 func nameOption(err error) error {
@@ -128,12 +150,12 @@ func choosePool(ctx context.Context, view *state.View, q *berthv1.SubmitSlurmJob
 		pools = []string{defaultPool(view)}
 	}
 	for _, pool := range pools[:min(len(pools), 32)] {
-		job, err := size(q.GetOptions(), pool, nodesIn(view, pool))
+		job, err := sizeIn(view, q.GetOptions(), pool)
 		if err == nil {
 			user, err = runas.Identity(ctx, view, pool, q.GetUnixUser())
 		}
 		if err == nil {
-			err = checkPaths(q.GetOptions(), user, pool)
+			err = cmp.Or(checkPaths(q.GetOptions(), user, pool), checkContainer(q.GetOptions(), user), checkLocality(job.GetOptions()))
 		}
 		if err == nil {
 			return job, pool, user, nil
@@ -173,64 +195,7 @@ func (s *Service) takeIDs(view *state.View, namespace string, n uint32) uint64 {
 	return first
 }
 
-// dependencies resolves the IDs that a job waits for.
-func (s *Service) dependencies(ctx context.Context, view *state.View, namespace string, o *berthv1.SlurmOptions, user *berthv1.UnixUser) (list []*berthv1.Dependency, _ error) {
-	add := func(job, condition string) {
-		if !slices.ContainsFunc(list, func(d *berthv1.Dependency) bool {
-			return d.GetJob() == job && (d.GetCondition() == condition || condition == "completion")
-		}) {
-			list = append(list, &berthv1.Dependency{Job: job, Condition: condition})
-		}
-	}
-	if len(o.GetDependencies()) > maxDependencies {
-		return nil, problem.New(problem.Invalid, "--dependency", "a job can wait for at most %d others", maxDependencies)
-	}
-	for _, d := range o.GetDependencies() {
-		others := find(ctx, view, d.GetId())
-		for _, other := range others {
-			switch array := other.GetSlurm(); {
-			case other.GetNamespace() != namespace || array.GetId() != d.GetId() && array.Element == nil:
-				return nil, problem.New(problem.Unsupported, "--dependency", "job %d is an element of an array, or belongs to another account", d.GetId()).
-					WithRemedy("depend on a whole job of the same account")
-			case d.GetCondition() == "failure" && array.Element != nil && array.GetId() == d.GetId():
-				return nil, problem.New(problem.Unsupported, "--dependency", "afternotok cannot wait for array %d, whose elements have several nodes", d.GetId()).WithRemedy("use afterany")
-			}
-			add(other.GetName(), d.GetCondition())
-		}
-		if len(others) == 0 || isSplit(others[0].GetSlurm().GetOptions()) && others[0].GetSlurm().GetId() == d.GetId() {
-			if err := s.checkCollected(ctx, d); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if o.GetSingleton() {
-		for other := range jobs(ctx, view) {
-			if other.GetNamespace() == namespace && other.GetStatus() != berthv1.Job_dead && other.GetUnixUser().GetUid() == user.GetUid() && other.GetSlurm().GetOptions().GetName() == o.GetName() {
-				add(other.GetName(), "completion")
-			}
-		}
-	}
-	return list, nil
-}
-
-const maxDependencies = 256
-
-// checkCollected returns an error unless the finished parts of a job, which only the history may have, meet a dependency.
-func (s *Service) checkCollected(ctx context.Context, d *berthv1.SlurmDependency) error {
-	found, err := s.collect(ctx, &berthv1.ListSlurmJobsRequest{Ids: []uint64{d.GetId()}, IncludeFinished: true})
-	if err != nil || found[d.GetId()] == nil {
-		return problem.New(problem.NotFound, "--dependency", "job dependency problem: job %d not found", d.GetId())
-	}
-	failed := slices.ContainsFunc(found[d.GetId()].GetRecords(), func(r *berthv1.SlurmRecord) bool {
-		return r.GetState() > berthv1.SlurmRecord_completed
-	})
-	if d.GetCondition() != "completion" && failed != (d.GetCondition() == "failure") {
-		return problem.New(problem.Conflict, "--dependency", "job dependency problem: job %d has finished with the other result", d.GetId())
-	}
-	return nil
-}
-
-// attach is the admission step that sets Job.slurm. Later versions keep it, so that berth job start runs
+// attach is the admission step that sets Job.slurm, with its hold and begin time. Later versions keep it, so that berth job start runs
 // the script again.
 func attach(ctx context.Context, s *feature.Submission) error {
 	stored := s.Stored()
@@ -251,5 +216,6 @@ func attach(ctx context.Context, s *feature.Submission) error {
 		s.Job.Slurm = proto.CloneOf(job)
 		s.Job.Slurm.Cancelled = nil
 	}
+	s.Job.Held, s.Job.BeginTime = job.GetOptions().GetHold(), job.GetOptions().GetBegin()
 	return nil
 }

@@ -130,7 +130,7 @@ func (f *finder) collectJob(j *berthv1.Job) {
 		}
 		terminal = append(terminal, a.GetId())
 		// An allocation that timed out is the only record that its instance has failed.
-		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut() && !f.holdsPower(j, a)) && !inLatestAttempt(j, a) && f.olderThan(at, f.keep.Alloc) {
+		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut() && !f.holdsPower(j, a)) && !inLatestAttempt(j, a) && !isSlurmRun(j, a) && f.olderThan(at, f.keep.Alloc) {
 			replaced = append(replaced, a.GetId())
 		} else {
 			used[a.GetJobVersion()] = true

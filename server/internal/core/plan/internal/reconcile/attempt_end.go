@@ -104,6 +104,9 @@ func (r *reconciler) endAttempt(x *gang, end ending) {
 		r.failGang(x, x.members[timedOut])
 	case end.cause == berthv1.Alloc_gang_failed:
 		r.retryGang(x)
+	case r.noRequeue():
+		r.failed++
+		r.gangFailure = statusNoRequeue
 	default:
 		next := Ask{Reschedules: x.history()}
 		if i := slices.IndexFunc(x.members, (*berthv1.Alloc).GetMoved); i >= 0 {

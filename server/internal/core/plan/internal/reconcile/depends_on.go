@@ -3,6 +3,7 @@ package reconcile
 import (
 	"fmt"
 
+	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -22,6 +23,9 @@ func (r *reconciler) blockedByJobs() (status Status, blocked bool) {
 		return Status{}, false
 	}
 	for _, d := range r.Job.GetDependsOn() {
+		if slurm.CorrespondsTo(r.Job, d.GetJob()) { // see awaitCorresponding
+			continue
+		}
 		var other *berthv1.Job
 		if r.OtherJob != nil {
 			other = r.OtherJob(d.GetJob())

@@ -52,6 +52,8 @@ type Input struct {
 
 	// OtherJob returns a job in the same namespace, or nil. It is called for depends_on.
 	OtherJob func(name string) *berthv1.Job
+	// OtherAllocs iterates over the allocations of such a job. It is called for aftercorr.
+	OtherAllocs func(name string) iter.Seq[*berthv1.Alloc]
 	// Reservation is the job's reservation if it has a schedule, or nil.
 	Reservation *berthv1.Reservation
 

@@ -24,6 +24,7 @@ func (r *reconciler) reconcileInstances(g *group) {
 	r.handleDisconnected(g, &indexes)
 	r.handleExited(g, &indexes)
 	r.requeueSlurm(g, &indexes)
+	r.awaitCorresponding(&indexes)
 	live = r.assignRoles(g, live, count)
 	if wait := r.waitOf(g); wait.on != nil {
 		r.postpone(g, wait, indexes.countFree(), live)

@@ -67,6 +67,10 @@ func (g *group) placementVersion() *berthv1.Group {
 
 // ask records an instance to be placed.
 func (r *reconciler) ask(g *group, ask Ask) {
+	if r.refusesRequeue(g, ask) {
+		r.failed++
+		return
+	}
 	if !r.followDisks(g, &ask) {
 		r.waiting++
 		g.missing++

@@ -6,7 +6,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const reasonCancelled = "cancelled with scancel"
+const (
+	reasonCancelled = "cancelled with scancel"
+	statusNoRequeue = "the job was interrupted, and has --no-requeue"
+)
 
 // stopCancelled stops the cancelled elements of a Slurm array, which count as failed and are never
 // placed again. It returns the other live allocations.
@@ -42,4 +45,12 @@ func (r *reconciler) requeueSlurm(g *group, indexes *indexSet) {
 			r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Reschedules: r.rescheduleHistory(g, a)})
 		}
 	}
+}
+
+func (r *reconciler) noRequeue() bool { return r.Job.GetSlurm().GetOptions().GetNoRequeue() }
+
+// refusesRequeue reports whether an ask would run an interrupted element of a job with --no-requeue again. endAttempt
+// decides that for a gang.
+func (r *reconciler) refusesRequeue(g *group, ask Ask) bool {
+	return r.noRequeue() && !r.isGang(g) && ask.Previous != nil && !ask.Replaces && !r.outdated(g, ask.Previous) && !r.ranBefore(ask.Previous)
 }

@@ -1,0 +1,51 @@
+package slurm
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
+)
+
+// defaultSwitchesWait is Slurm's max_switch_wait.
+const defaultSwitchesWait = 5 * time.Minute
+
+// checkLocality refuses a sized job whose --switches and --segment cannot be honoured.
+func checkLocality(o *berthv1.SlurmOptions) error {
+	switch {
+	case o.GetNodes() <= 1 || o.GetSegment() <= 1:
+	case o.GetSwitches() > 0:
+		return problem.New(problem.Unsupported, "--segment", "the option cannot be combined with --switches")
+	case o.GetNodes()%o.GetSegment() != 0:
+		return problem.New(problem.Invalid, "--segment", "%d nodes cannot be divided into segments of %d", o.GetNodes(), o.GetSegment())
+	}
+	return nil
+}
+
+// locality returns the requirement of a sized job, or nil. nvlink reports whether its pool has NVLink domains.
+func locality(o *berthv1.SlurmOptions, nvlink func() bool) *berthv1.Locality {
+	wait := cmp.Or(o.GetSwitchesWait(), durationpb.New(defaultSwitchesWait))
+	switch {
+	case o.GetNodes() <= 1:
+	case o.GetSegment() > 1 && nvlink():
+		return &berthv1.Locality{Level: berthv1.LevelNVLink, Segment: o.GetSegment()}
+	case o.GetSegment() > 1:
+		return &berthv1.Locality{Level: berthv1.LevelSwitch, Segment: o.GetSegment()}
+	case o.GetSwitches() > 0 && wait.AsDuration() > 0: // without a wait, the default placement is as close as possible
+		return &berthv1.Locality{Level: berthv1.LevelSwitch, MaxDomains: o.GetSwitches(), Wait: wait}
+	}
+	return nil
+}
+
+func hasNVLink(view *state.View, pool string) bool {
+	for n := range view.Nodes("") {
+		if poolOf(n) == pool && n.DomainAt(berthv1.LevelNVLink) != "" {
+			return true
+		}
+	}
+	return false
+}
