@@ -1,8 +1,8 @@
 package slurm
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/lib/hostos"
 	"github.com/berthd/berth/internal/workload/slurm"
@@ -28,6 +29,13 @@ type request struct {
 	*berthv1.SlurmOptions
 	account, export string
 	quiet           bool
+	// containerDir and containerEnv are the values of --container-workdir and --container-env.
+	containerDir, containerEnv string
+	// containerOption names an option that needs an image.
+	containerOption string
+	gpuBind         string
+	// ownLimits is set if the job does not get the submitter's stack limit.
+	ownLimits bool
 	// memoryOption is the memory option of the current source. That of a later source replaces it.
 	memoryOption string
 }
@@ -72,21 +80,41 @@ func (r *request) options(c *invocation) []option {
 		r.memory("mem-per-cpu=", func(mib uint64) { r.MemoryPerCpuMib = mib }),
 		r.memory("mem-per-gpu=", func(mib uint64) { r.MemoryPerGpuMib = mib }),
 		{spec: "tmp=", set: func(value string) (err error) { r.TmpMib, err = slurm.ParseMemory(value); return err }},
-		{spec: "gres=", set: func(value string) error { return r.setGRES(c, value) }},
+		{spec: "gres=", set: r.setGRES},
 		r.gpus("G,gpus=", &r.Gpus), r.gpus("gpus-per-node=", &r.GpusPerNode), r.gpus("gpus-per-task=", &r.GpusPerTask),
 		{spec: "t,time=", set: r.setTime}, flag("exclusive[=]", &r.Exclusive), {spec: "C,constraint=", set: r.setConstraint},
 		hosts("w,nodelist=", &r.NodeList), hosts("x,exclude=", &r.ExcludedNodes), berthName("reservation=", &r.Reservation),
 		{spec: "d,dependency=", set: r.setDependency}, {spec: "nice[=]", set: r.setNice}, {spec: "signal=", set: r.setSignal},
 		text("D,chdir=", &r.WorkDir), text("o,output=", &r.Output), text("e,error=", &r.Error), text("i,input=", &r.Input),
-		{spec: "open-mode=", set: r.setOpenMode}, text("export=", &r.export), text("container-image=", &r.ContainerImage), flag("Q,quiet", &r.quiet),
+		{spec: "open-mode=", set: r.setOpenMode}, text("export=", &r.export), flag("Q,quiet", &r.quiet),
+		{spec: "b,begin=", set: r.setBegin}, flag("H,hold", &r.Hold), {spec: "switches=", set: r.setSwitches}, count("segment=", &r.Segment),
 	},
-		harmless("v,verbose"),
-		c.ignored(`q,qos= mail-type= mail-user= wckey= hint= gres-flags= m,distribution= mem-bind= gpu-bind= gpu-freq= cpu-freq= threads-per-core=
+		r.containerOptions(), r.taskOptions(), harmless("v,verbose"),
+		// These are hints about performance, priority or reporting. None changes the job's variables, files, devices or tasks.
+		c.ignored(`q,qos= mail-type= mail-user= wckey= hint= gres-flags= mem-bind= gpu-freq= cpu-freq= threads-per-core=
 			ntasks-per-core= ntasks-per-socket= sockets-per-node= cores-per-socket= B,extra-node-info= time-min= prefer= priority= profile= acctg-freq=
-			propagate[=] switches= contiguous spread-job use-min-nodes s,oversubscribe k,no-kill[=] network= mcs-label= delay-boot= power= extra= M,clusters= cluster=
-			container-mounts= container-workdir= container-name= container-mount-home no-container-mount-home container-writable container-env=`),
-		refused(`b,begin= deadline= H,hold L,licenses= F,nodefile= O,overcommit S,core-spec= thread-spec= gpus-per-socket= tres-per-task= bb= bbf=
+			contiguous spread-job use-min-nodes s,oversubscribe k,no-kill[=] network= mcs-label= delay-boot= power= extra= M,clusters= cluster=`),
+		refused(`deadline= L,licenses= F,nodefile= O,overcommit S,core-spec= thread-spec= gpus-per-socket= tres-per-task= bb= bbf=
 			cluster-constraint= container= uid= gid= reboot`))
+}
+
+func (r *request) setBegin(value string) error {
+	begin, err := parseBegin(value, time.Now())
+	r.Begin = timestamppb.New(begin)
+	return err
+}
+
+func (r *request) setSwitches(value string) (err error) {
+	number, wait, limited := strings.Cut(value, "@")
+	r.SwitchesWait = nil
+	if r.Switches, err = parseCount(number); err != nil || !limited {
+		return err
+	}
+	limit, err := slurm.ParseTime(wait)
+	if r.SwitchesWait = durationpb.New(limit); err == nil && limit == 0 && wait[0] != '0' {
+		return errors.New("use COUNT@TIME with a finite time")
+	}
+	return err
 }
 
 // setNodes takes the minimum of a range.
@@ -133,28 +161,26 @@ func (r *request) setGPUs(value string, target *uint32) error {
 	return nil
 }
 
-// scratchResources are the names under which sites offer local disk space.
-var scratchResources = []string{"lscratch", "scratch", "localscratch", "tmp", "tmpfs", "tmpspace", "localtmp", "nvme", "ssd"}
-
-func (r *request) setGRES(c *invocation, value string) error {
-	r.GpusPerNode, r.GpuModel = 0, ""
+// setGRES leaves the names other than gpu to the servers, which know those of the site.
+func (r *request) setGRES(value string) error {
+	r.GpusPerNode, r.GpuModel, r.Gres = 0, "", map[string]uint32{}
 	for _, item := range split(value) {
-		name, rest, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(item, "gres:"), "gres/"), ":")
-		if _, err := strconv.Atoi(rest[strings.LastIndexByte(rest, ':')+1:]); err != nil && name == "gpu" {
-			rest = strings.TrimPrefix(rest+":1", ":")
+		name, number := strings.TrimPrefix(strings.TrimPrefix(item, "gres:"), "gres/"), "1"
+		if i := strings.LastIndexByte(name, ':'); i >= 0 && strings.Trim(name[i+1:], "0123456789") == "" {
+			name, number = name[:i], cmp.Or(name[i+1:], "1")
 		}
-		switch {
-		case strings.EqualFold(name, "none"), name != "gpu" && rest == "0":
-		case slices.Contains(scratchResources, name):
-			c.warn("the resource %s is ignored; --tmp reserves space in /tmp", name)
-		case name != "gpu":
-			return fmt.Errorf("unknown resource %.40q; only gpu is supported", name)
+		var err error
+		switch kind, model, _ := strings.Cut(name, ":"); {
+		case strings.EqualFold(kind, "none"), kind != "gpu" && number == "0":
+		case kind != "gpu":
+			r.Gres[name], err = parseCount(number)
 		case r.GetGpusPerNode() > 0:
-			return errors.New("a job can have GPUs of only one type")
+			err = errors.New("a job can have GPUs of only one type")
 		default:
-			if err := r.setGPUs(rest, &r.GpusPerNode); err != nil {
-				return err
-			}
+			err = r.setGPUs(strings.TrimPrefix(model+":"+number, ":"), &r.GpusPerNode)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
@@ -186,7 +212,7 @@ func (r *request) setConstraint(value string) error {
 	return nil
 }
 
-var conditions = map[string]string{"afterok": "success", "afternotok": "failure", "afterany": "completion"}
+var conditions = map[string]string{"afterok": "success", "afternotok": "failure", "afterany": "completion", "aftercorr": slurm.Corresponding}
 
 func (r *request) setDependency(value string) error {
 	r.Dependencies, r.Singleton = nil, false
@@ -202,7 +228,7 @@ func (r *request) setDependency(value string) error {
 		for text := range strings.SplitSeq(ids, ":") {
 			id, err := strconv.ParseUint(strings.TrimSuffix(text, "_*"), 10, 64)
 			if err != nil || conditions[kind] == "" {
-				return errors.New("use afterok, afternotok or afterany with the IDs of whole jobs, or singleton, separated by commas")
+				return errors.New("use afterok, afternotok, afterany or aftercorr with the IDs of whole jobs, or singleton, separated by commas")
 			}
 			r.Dependencies = append(r.Dependencies, &berthv1.SlurmDependency{Id: id, Condition: conditions[kind]})
 		}
@@ -262,6 +288,11 @@ func (r *request) setOpenMode(value string) error {
 	return nil
 }
 
+// exportsLogin reports whether --export replaces the submitter's environment of a script with that of a login.
+func (r *request) exportsLogin() bool {
+	return r.export != "" && !slices.ContainsFunc(split(r.export), func(item string) bool { return strings.EqualFold(item, "ALL") || strings.EqualFold(item, "NIL") })
+}
+
 // environment returns the variables that --export selects.
 func (r *request) environment(all slurm.Env) slurm.Env {
 	env, set := slurm.Env{}, slurm.Env{}
@@ -313,15 +344,30 @@ func (r *request) submission(c *invocation, secrets *berthv1.SlurmSecrets) (*ber
 		}
 		return nodeVariable(name) || c.inJob() && strings.HasPrefix(name, "SLURM")
 	})
-	if limit, known := hostos.StackLimit(); known {
-		env.Set(stepd.StackVariable, limit)
+	if err := r.addContainer(env, dir); err != nil {
+		return nil, err
 	}
+	r.addSettings(env, c.Getenv("SHELL"))
 	secrets.Environment = env.List()
 	if slices.ContainsFunc(append(slices.Clone(secrets.GetArgs()), r.GetName(), dir), func(s string) bool { return !utf8.ValidString(s) }) {
 		return nil, invalid("the job's name, directory and arguments must be UTF-8")
 	}
 	user, _ := unixuser.Local() // only a cluster without access control uses it, and refuses root itself
 	return &berthv1.SubmitSlurmJobRequest{Namespace: r.account, Options: r.SlurmOptions, Secrets: secrets, UnixUser: user}, nil
+}
+
+// addSettings adds the variables that carry options to the job's nodes.
+func (r *request) addSettings(env slurm.Env, shell string) {
+	delete(env, stepd.StackVariable)
+	if limit, known := hostos.StackLimit(); known && !r.ownLimits {
+		env.Set(stepd.StackVariable, limit)
+	}
+	if r.gpuBind != "" {
+		env[gpuBindVariable] = r.gpuBind
+	}
+	if r.GetLoginEnvironment() && env["SHELL"] == "" && shell != "" && utf8.ValidString(shell) {
+		env["SHELL"] = shell
+	}
 }
 
 // nodeVariable reports whether each node of a job sets a variable itself.

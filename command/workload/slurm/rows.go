@@ -27,6 +27,7 @@ type row struct {
 
 var stateCodes = map[string]string{
 	"PENDING": "PD", "RUNNING": "R", "COMPLETING": "CG", "COMPLETED": "CD", "FAILED": "F", "CANCELLED": "CA", "TIMEOUT": "TO", "OUT_OF_MEMORY": "OOM", "NODE_FAIL": "NF",
+	"PREEMPTED": "PR", "REQUEUED": "RQ",
 }
 
 func stateName(r *berthv1.SlurmRecord) string { return strings.ToUpper(r.GetState().String()) }
@@ -67,6 +68,9 @@ func (r row) limit(less time.Duration, padded bool) string {
 	}
 	return "UNLIMITED"
 }
+
+// start returns when the job has started, or is expected to.
+func (r row) start() *timestamppb.Timestamp { return cmp.Or(r.GetStartTime(), r.GetExpectedStart()) }
 
 func (r row) exitCode() string { return fmt.Sprintf("%d:%d", r.GetExitCode(), r.GetExitSignal()) }
 
@@ -117,6 +121,8 @@ type filter struct {
 	ids                                        []jobID
 	users, partitions, accounts, names, states []string
 	me                                         bool
+	// earlierRuns adds a row for each run before a requeue.
+	earlierRuns bool
 }
 
 func (f *filter) addIDs(list string) error {
@@ -126,7 +132,7 @@ func (f *filter) addIDs(list string) error {
 }
 
 // otherStates are Slurm's states that no job has here.
-const otherStates = "ALL S SUSPENDED CF CONFIGURING PR PREEMPTED BF BOOT_FAIL DL DEADLINE RQ REQUEUED RS RESIZING ST STOPPED SE SPECIAL_EXIT RV REVOKED"
+const otherStates = "ALL S SUSPENDED CF CONFIGURING BF BOOT_FAIL DL DEADLINE RS RESIZING ST STOPPED SE SPECIAL_EXIT RV REVOKED"
 
 func (f *filter) addStates(list string) error {
 	for _, state := range split(strings.ToUpper(list)) {
@@ -164,7 +170,25 @@ func (f *filter) narrow(r row) *berthv1.SlurmRecord {
 	case len(tasks) == 0:
 		return nil
 	}
-	return &berthv1.SlurmRecord{Id: r.GetId(), State: r.GetState(), Reason: r.GetReason(), ArrayTasks: slices.Compact(slices.Sorted(slices.Values(tasks)))}
+	return r.withTasks(slices.Compact(slices.Sorted(slices.Values(tasks))))
+}
+
+// withTasks returns a record for some of the elements that have not been placed.
+func (r row) withTasks(tasks []uint32) *berthv1.SlurmRecord {
+	return &berthv1.SlurmRecord{Id: r.GetId(), State: r.GetState(), Reason: r.GetReason(), ExpectedStart: r.GetExpectedStart(), EndTime: r.GetEndTime(), ArrayTasks: tasks}
+}
+
+// runs returns the selected rows of a record.
+func (f *filter) runs(job *berthv1.SlurmJobStatus, record *berthv1.SlurmRecord) (rows []row) {
+	if record = f.narrow(row{job, record}); record == nil {
+		return nil
+	}
+	for _, run := range record.GetEarlierRuns() {
+		if run.Id, run.ArrayTasks = record.GetId(), record.GetArrayTasks(); f.earlierRuns {
+			rows = append(rows, row{job, run})
+		}
+	}
+	return slices.DeleteFunc(append(rows, row{job, record}), func(r row) bool { return !within(f.states, r.state(), "ALL") })
 }
 
 // rows returns the selected rows in the order of their IDs.
@@ -187,9 +211,7 @@ func (c *invocation) rows(ctx context.Context, f *filter, q *berthv1.ListSlurmJo
 			continue
 		}
 		for _, record := range job.GetRecords() {
-			if r := (row{job, f.narrow(row{job, record})}); r.SlurmRecord != nil && within(f.states, r.state(), "ALL") {
-				rows = append(rows, r)
-			}
+			rows = append(rows, f.runs(job, record)...)
 		}
 	}
 	return rows, err
@@ -203,7 +225,7 @@ func expand(rows []row) (all []row) {
 			continue
 		}
 		for _, task := range r.GetArrayTasks() {
-			all = append(all, row{r.job, &berthv1.SlurmRecord{Id: r.GetId(), State: r.GetState(), Reason: r.GetReason(), ArrayTasks: []uint32{task}}})
+			all = append(all, row{r.job, r.withTasks([]uint32{task})})
 		}
 	}
 	return all

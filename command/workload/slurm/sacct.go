@@ -3,11 +3,8 @@ package slurm
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,13 +16,7 @@ import (
 
 const accountingFormat = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
 
-// field is a column of sacct. A negative width aligns it on the left.
-type field struct {
-	column[row]
-	width int
-}
-
-var accountingFields = []field{
+var accountingFields = []field[row]{
 	{column[row]{"JobID", func(r row) any { return r.id() }}, -12},
 	{column[row]{"JobIDRaw", func(r row) any { return r.GetId() }}, -12},
 	{column[row]{"JobName", queueColumns['j'].value}, 10},
@@ -34,7 +25,7 @@ var accountingFields = []field{
 	{column[row]{"Account", queueColumns['a'].value}, 10},
 	{column[row]{"Partition", queueColumns['P'].value}, 10},
 	{column[row]{"State", func(r row) any { return strings.Replace(r.state(), "COMPLETING", "RUNNING", 1) }}, 10},
-	{column[row]{"ExitCode", func(r row) any { return r.exitCode() }}, 8},
+	{column[row]{"ExitCode", func(r row) any { return r.accountedExit() }}, 8},
 	{column[row]{"Reason", queueColumns['r'].value}, 22},
 	{column[row]{"Submit", queueColumns['V'].value}, 19},
 	{column[row]{"Start", func(r row) any { return formatTime(r.GetStartTime(), "Unknown") }}, 19},
@@ -50,77 +41,34 @@ var accountingFields = []field{
 		return slurm.FormatMemory(r.job.GetOptions().GetMemoryMib() * uint64(r.job.GetOptions().GetNodes()))
 	}}, 10},
 	{column[row]{"AllocTRES", func(r row) any { return tres(r.job.GetOptions(), r.job.GetCpusPerNode()) }}, 10},
-	{column[row]{"MaxRSS", func(row) any { return "" }}, 10}, // Slurm reports it only for steps
+	{column[row]{"MaxRSS", func(r row) any { return r.maxRSS() }}, 10},
+	{column[row]{"TotalCPU", func(r row) any { return r.totalCPU() }}, 10},
+	{column[row]{"CPUTime", func(r row) any { return slurm.FormatTime(r.cpuTime(), true) }}, 10},
+	{column[row]{"CPUTimeRAW", func(r row) any { return int64(r.cpuTime().Seconds()) }}, 10},
+	{column[row]{"Restarts", func(r row) any { return r.GetRestarts() }}, 8},
 	{column[row]{"Comment", func(r row) any { return r.job.GetOptions().GetComment() }}, 14},
 	{column[row]{"WorkDir", queueColumns['Z'].value}, 20},
-}
-
-// selectFields returns the fields for names such as "jobid" or "JobName%30".
-func selectFields(names []string) (fields []field, _ error) {
-	for _, item := range names {
-		name, width, sized := strings.Cut(strings.TrimSpace(item), "%")
-		i := slices.IndexFunc(accountingFields, func(f field) bool {
-			return name != "" && strings.HasPrefix(strings.ToLower(f.title), strings.ToLower(name))
-		})
-		n, err := strconv.ParseInt(width, 10, 12)
-		if i < 0 || sized && (err != nil || n == 0) {
-			return nil, invalid("the field %.40q is not supported", item)
-		}
-		if fields = append(fields, accountingFields[i]); sized {
-			fields[len(fields)-1].width = int(n)
-		}
-	}
-	return fields, nil
-}
-
-var relativeTime = regexp.MustCompile(`^now(?:([+-]\d{1,6})([a-z]*))?$`)
-
-// parseMoment parses the times of --starttime and --endtime.
-func parseMoment(text string, now time.Time) (time.Time, error) {
-	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
-	if m := relativeTime.FindStringSubmatch(text); m != nil {
-		n, _ := strconv.Atoi(m[1]) // 0 for "now"
-		for unit, length := range map[string]time.Duration{"seconds": time.Second, "minutes": time.Minute, "hours": time.Hour, "days": 24 * time.Hour, "weeks": 7 * 24 * time.Hour} {
-			if strings.HasPrefix(unit, cmp.Or(m[2], "s")) {
-				return time.Unix(now.Unix()+int64(n)*int64(length.Seconds()), 0), nil
-			}
-		}
-	}
-	for _, prefix := range []string{"", midnight.Format("2006-01-02T")} {
-		for _, layout := range []string{timeLayout, "2006-01-02T15:04", time.DateOnly} {
-			if t, err := time.ParseInLocation(layout, prefix+text, now.Location()); err == nil {
-				return t, nil
-			}
-		}
-	}
-	if text == "today" || text == "midnight" {
-		return midnight, nil
-	}
-	return time.Time{}, errors.New("use YYYY-MM-DD[THH:MM[:SS]], HH:MM, today or now-2days")
-}
-
-func moment(spec string, target *time.Time) option {
-	return option{spec: spec, set: func(value string) (err error) { *target, err = parseMoment(value, time.Now()); return err }}
 }
 
 func (c *invocation) sacct(ctx context.Context, args []string) error {
 	var f filter
 	var names []string
 	var start, end time.Time
-	var noHeader, allUsers, parsable, parsable2 bool
+	var allUsers bool
+	var style tableStyle
 	err := c.parseOnlyOptions(slices.Concat([]option{
 		{spec: "j,jobs=", set: f.addIDs}, {spec: "s,state=", set: f.addStates}, values("u,user=", &f.users), flag("a,allusers", &allUsers),
 		values("r,partition=", &f.partitions), values("A,accounts=", &f.accounts), values("name=", &f.names), moment("S,starttime=", &start), moment("E,endtime=", &end),
 		values("o,format=", &names), {spec: "b,brief", set: func(string) error { names = split("JobID,State,ExitCode"); return nil }},
-		flag("n,noheader", &noHeader), flag("p,parsable", &parsable), flag("P,parsable2", &parsable2),
-	}, harmless("X,allocations M,clusters= L,allclusters local"), c.ignored("D,duplicates units= noconvert"), refused("l,long json")), args)
+		flag("D,duplicates", &f.earlierRuns),
+	}, style.options(), harmless("X,allocations M,clusters= L,allclusters local"), c.ignored("units= noconvert"), refused("l,long json")), args)
 	if err != nil {
 		return err
 	}
 	if len(names) == 0 {
 		names = split(cmp.Or(c.Getenv("SACCT_FORMAT"), accountingFormat))
 	}
-	fields, err := selectFields(names)
+	fields, err := selectFields(accountingFields, names)
 	if err != nil {
 		return err
 	}
@@ -135,32 +83,37 @@ func (c *invocation) sacct(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	write := func(text func(field) string) { c.writeFields(fields, text, parsable, parsable2) }
-	if !noHeader {
-		write(func(f field) string { return f.title })
-	}
-	if !noHeader && !parsable && !parsable2 {
-		write(func(f field) string { return strings.Repeat("-", max(f.width, -f.width)) })
-	}
-	for _, r := range rows {
-		if end.IsZero() || r.job.GetSubmitTime().GetSeconds() <= end.Unix() {
-			write(func(f field) string { return fmt.Sprint(f.value(r)) })
-		}
-	}
+	rows = slices.DeleteFunc(rows, func(r row) bool { return !end.IsZero() && r.job.GetSubmitTime().GetSeconds() > end.Unix() })
+	writeTable(c.Out, style, fields, rows)
 	return nil
 }
 
-func (c *invocation) writeFields(fields []field, text func(field) string, parsable, parsable2 bool) {
-	var line string
-	for _, f := range fields {
-		if parsable || parsable2 {
-			line += strings.ReplaceAll(text(f), "|", "_") + "|" // a job's name must not add a field
-		} else {
-			line += pad(text(f), max(f.width, -f.width), f.width > 0, "+") + " "
-		}
+// accountedExit returns the exit code of a job's line. A signal that stopped the job from outside is not its result.
+func (r row) accountedExit() string {
+	switch r.GetState() {
+	case berthv1.SlurmRecord_cancelled, berthv1.SlurmRecord_timeout, berthv1.SlurmRecord_preempted, berthv1.SlurmRecord_requeued:
+		return fmt.Sprintf("%d:0", r.GetExitCode())
+	default:
+		return r.exitCode()
 	}
-	if parsable2 {
-		line = strings.TrimSuffix(line, "|")
+}
+
+// totalCPU formats the measured CPU time, with milliseconds below an hour.
+func (r row) totalCPU() string {
+	used := r.GetCpuTime().AsDuration()
+	if used == 0 || used >= time.Hour {
+		return slurm.FormatTime(used, true)
 	}
-	fmt.Fprintln(c.Out, line)
+	return fmt.Sprintf("%02d:%02d.%03d", used/time.Minute, used%time.Minute/time.Second, used%time.Second/time.Millisecond)
+}
+
+func (r row) maxRSS() string {
+	if r.MaxMemoryMib == nil {
+		return ""
+	}
+	return fmt.Sprint(r.GetMaxMemoryMib()<<10, "K")
+}
+
+func (r row) cpuTime() time.Duration {
+	return r.elapsed().Truncate(time.Second) * time.Duration(r.cpus())
 }

@@ -38,7 +38,14 @@ func (b *batchRequest) options(c *invocation) []option {
 		{spec: "a,array=", set: func(value string) (err error) { b.Array, b.ArrayLimit, err = slurm.ParseArray(value); return err }},
 		{spec: "requeue", set: func(string) error { b.NoRequeue = false; return nil }}, flag("no-requeue", &b.NoRequeue),
 		text("wrap=", &b.wrap), flag("parsable", &b.parsable), flag("W,wait", &b.wait), flag("test-only", &b.testOnly),
-	}, harmless("wait-all-nodes= ignore-pbs"), c.ignored("kill-on-invalid-dep= get-user-env[=]"), refused("export-file= batch="))
+		flag("get-user-env[=]", &b.LoginEnvironment),
+		{spec: "kill-on-invalid-dep=", hidden: true, set: func(value string) error {
+			if value != "yes" {
+				c.warn("--kill-on-invalid-dep is ignored: a job whose dependency cannot be met is cancelled")
+			}
+			return nil
+		}},
+	}, harmless("wait-all-nodes= ignore-pbs"), refused("export-file= batch="))
 }
 
 // batchVariables maps the variables that override a script's directives to their options.
@@ -48,6 +55,7 @@ var batchVariables = [][2]string{
 	{"SBATCH_CPUS_PER_GPU", "cpus-per-gpu"}, {"SBATCH_MEM_PER_NODE", "mem"}, {"SBATCH_MEM_PER_CPU", "mem-per-cpu"}, {"SBATCH_MEM_PER_GPU", "mem-per-gpu"},
 	{"SBATCH_CONSTRAINT", "constraint"}, {"SBATCH_RESERVATION", "reservation"}, {"SBATCH_ARRAY_INX", "array"}, {"SBATCH_SIGNAL", "signal"},
 	{"SBATCH_OUTPUT", "output"}, {"SBATCH_ERROR", "error"}, {"SBATCH_EXPORT", "export"}, {"SBATCH_QOS", "qos"},
+	{"SBATCH_GPU_BIND", "gpu-bind"}, {"SBATCH_DISTRIBUTION", "distribution"}, {"SBATCH_OPEN_MODE", "open-mode"},
 }
 
 // readBatch combines the script's directives, the environment and the command line, in rising precedence.
@@ -80,7 +88,7 @@ func (c *invocation) readBatch(args []string) (*batchRequest, *berthv1.SlurmSecr
 	if secrets.Args = rest[min(len(rest), 1):]; len(b.GetArray()) > 0 {
 		b.Output = cmp.Or(b.GetOutput(), "slurm-%A_%a.out")
 	}
-	b.Output = cmp.Or(b.GetOutput(), "slurm-%j.out")
+	b.Output, b.LoginEnvironment = cmp.Or(b.GetOutput(), "slurm-%j.out"), b.GetLoginEnvironment() || b.exportsLogin()
 	if b.GetContainerImage() == "" && stepImage.Match(secrets.GetScript()) {
 		c.warn("srun --container-image fails in a job, because a step cannot have its own image; pass the option to sbatch")
 	}

@@ -11,23 +11,42 @@ import (
 )
 
 func (c *invocation) scontrol(ctx context.Context, args []string) error {
-	c.usage = "scontrol show job [ID] | show hostnames [LIST] | show hostlist NAMES | requeue ID..."
+	c.usage = "scontrol show job|node [NAME] | show hostnames|hostlist [LIST] | show config | hold|release|requeue ID... | update JobId=ID KEY=VALUE..."
 	var oneLine bool
 	args, err := c.parse(append(harmless("d,details a,all Q,quiet"), flag("o,oneliner", &oneLine)), args, true)
 	if err != nil {
 		return err
 	}
-	if len(args) > 1 && args[0] == "requeue" {
-		return c.requeue(ctx, strings.Join(args[1:], ","))
-	}
-	if len(args) < 2 || args[0] != "show" {
+	if len(args) < 2 {
 		return invalid("usage: %s", c.usage)
 	}
+	switch list := strings.Join(args[1:], ","); strings.ToLower(args[0]) {
+	case "show":
+		return c.show(ctx, args, oneLine)
+	case "requeue":
+		return c.requeue(ctx, list)
+	case "hold", "uhold":
+		return c.change(ctx, list, &berthv1.ControlSlurmJobRequest{Action: berthv1.ControlSlurmJobRequest_hold})
+	case "release":
+		return c.change(ctx, list, &berthv1.ControlSlurmJobRequest{Action: berthv1.ControlSlurmJobRequest_release})
+	case "update":
+		return c.update(ctx, args[1:])
+	}
+	return invalid("usage: %s", c.usage)
+}
+
+func (c *invocation) show(ctx context.Context, args []string, oneLine bool) error {
 	entity, attached, _ := strings.Cut(args[1], "=")
 	list := strings.Trim(attached+","+strings.Join(args[2:], ","), ",")
 	switch entity = strings.ToLower(entity); entity {
 	case "job", "jobs", "jobid":
 		return c.showJobs(ctx, list, oneLine)
+	case "node", "nodes":
+		return c.showNodes(ctx, list, oneLine)
+	case "config":
+		fmt.Fprintf(c.Out, "%-23s = %s\n%-23s = %d\n%-23s = %.0f sec\n%-23s = %s\n",
+			"ClusterName", slurm.ClusterName, "MaxArraySize", slurm.MaxArray, "MinJobAge", recentlyFinished.Seconds(), "SLURM_VERSION", version)
+		return nil
 	case "hostname", "hostnames", "hostlist":
 		names, err := slurm.ExpandHosts(cmp.Or(list, c.Getenv("SLURM_JOB_NODELIST"), c.Getenv("SLURM_NODELIST")))
 		switch {
@@ -74,13 +93,17 @@ func (c *invocation) showJobs(ctx context.Context, list string, oneLine bool) er
 		return invalid("invalid job id specified: %s", list)
 	}
 	for _, r := range rows {
-		if oneLine {
-			fmt.Fprintln(c.Out, strings.Join(describe(r), " "))
-		} else {
-			fmt.Fprintf(c.Out, "%s\n\n", strings.Join(describe(r), "\n   "))
-		}
+		c.printRecord(describe(r), oneLine)
 	}
 	return err
+}
+
+func (c *invocation) printRecord(lines []string, oneLine bool) {
+	if oneLine {
+		fmt.Fprintln(c.Out, strings.Join(lines, " "))
+	} else {
+		fmt.Fprintf(c.Out, "%s\n\n", strings.Join(lines, "\n   "))
+	}
 }
 
 // describe returns the lines of scontrol show job.
@@ -104,14 +127,15 @@ func describe(r row) []string {
 		fmt.Sprintf("JobState=%s Reason=%s", r.state(), cmp.Or(r.GetReason(), "None")),
 		fmt.Sprintf("Requeue=%d Restarts=%d ExitCode=%s", requeue, r.GetRestarts(), r.exitCode()),
 		fmt.Sprintf("RunTime=%s TimeLimit=%s", slurm.FormatTime(r.elapsed(), true), r.limit(0, true)),
-		"SubmitTime=" + formatTime(job.GetSubmitTime(), "Unknown"),
-		fmt.Sprintf("StartTime=%s EndTime=%s", formatTime(r.GetStartTime(), "Unknown"), formatTime(r.endOrDeadline(), "Unknown")),
+		fmt.Sprintf("SubmitTime=%s EligibleTime=%s", formatTime(job.GetSubmitTime(), "Unknown"), formatTime(cmp.Or(o.GetBegin(), job.GetSubmitTime()), "Unknown")),
+		fmt.Sprintf("StartTime=%s EndTime=%s", formatTime(r.start(), "Unknown"), formatTime(r.endOrDeadline(), "Unknown")),
 		"Partition=" + job.GetPartition(),
 		"NodeList=" + cmp.Or(slurm.CompressHosts(r.GetNodes()), "(null)"),
 		"BatchHost=" + cmp.Or(files.Node, "(null)"),
 		fmt.Sprintf("NumNodes=%d NumCPUs=%d NumTasks=%d CPUs/Task=%d", o.GetNodes(), r.cpus(), slurm.Tasks(o), max(o.GetCpusPerTask(), 1)),
 		"TRES=" + tres(o, job.GetCpusPerNode()),
 		"WorkDir=" + o.GetWorkDir(),
+		"Comment=" + o.GetComment(),
 		"StdErr=" + files.Path(o.GetWorkDir(), cmp.Or(o.GetError(), o.GetOutput())),
 		"StdOut=" + files.Path(o.GetWorkDir(), o.GetOutput()),
 		"BerthJob=" + job.GetJob(),

@@ -44,7 +44,7 @@ func TestRefusedScripts(t *testing.T) {
 		"#!/bin/sh\r\ntrue\r\n":                        "line breaks",
 		"\xff\xfe#\x00!\x00":                           "UTF-16",
 		"true\n":                                       "must start with #!",
-		"#!/bin/sh\n#SBATCH --gres=fpga:1\n":           "line 2: invalid --gres",
+		"#!/bin/sh\n#SBATCH --gres=fpga:70000\n":       "line 2: invalid --gres",
 		"#!/bin/sh\n#SBATCH --job-name=my job\n":       "sbatch: line 2",
 		"#!" + strings.Repeat("x", maxScript):          "larger than 1 MiB",
 		"#!/bin/sh\n#SBATCH --tpus=1\n":                "unrecognized option",
@@ -59,7 +59,7 @@ func TestRefusedScripts(t *testing.T) {
 }
 
 func FuzzDirectives(f *testing.F) {
-	f.Add(`-J 'a b' -N2-3 --gres=gpu:x -C (a|b)&c -d afterok:1 --signal=B:10@5 -a 1-3 -w n[1-2] # x`)
+	f.Add(`-J 'a b' -N2-3 --gres=gpu:x -C (a|b)&c -d afterok:1 --signal=B:10@5 -a 1-3 -w n[1-2] -b noon --switches=1@5 --gpu-bind=single:1 # x`)
 	f.Fuzz(func(t *testing.T, line string) {
 		if b, _, err := readTestBatch("#!/bin/sh\n#SBATCH " + line); err == nil && b.GetOutput() == "" {
 			t.Error("an accepted script has no output file")

@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -48,7 +52,8 @@ func infoColumns(defaultPartition string) map[byte]column[nodeSet] {
 		}},
 		'R': {"PARTITION", func(s nodeSet) any { return s[0].GetPartition() }},
 		'a': {"AVAIL", func(nodeSet) any { return "up" }},
-		'l': {"TIMELIMIT", func(nodeSet) any { return "infinite" }},
+		'l': {"TIMELIMIT", func(s nodeSet) any { return formatLimit(s[0].GetMaxTime(), "infinite") }},
+		'L': {"DEFAULTTIME", func(s nodeSet) any { return formatLimit(s[0].GetDefaultTime(), "n/a") }},
 		'D': {"NODES", func(s nodeSet) any { return len(s) }},
 		'N': {"NODELIST", func(s nodeSet) any { return s.names() }},
 		'n': {"HOSTNAMES", func(s nodeSet) any { return s[0].GetName() }},
@@ -58,13 +63,60 @@ func infoColumns(defaultPartition string) map[byte]column[nodeSet] {
 		'C': {"CPUS(A/I/O/T)", func(s nodeSet) any { return s.cpuStates() }},
 		'm': {"MEMORY", func(s nodeSet) any { return s[0].GetMemoryMib() }},
 		'f': {"AVAIL_FEATURES", func(s nodeSet) any { return cmp.Or(strings.Join(s[0].GetFeatures(), ","), "(null)") }},
-		'G': {"GRES", func(s nodeSet) any {
-			if s[0].GetGpus() == 0 {
-				return "(null)"
-			}
-			return fmt.Sprintf("gpu:%s:%d", strings.ToLower(strings.ReplaceAll(s[0].GetGpuModel(), " ", "_")), s[0].GetGpus())
-		}},
+		'G': {"GRES", func(s nodeSet) any { return gres(s[0], s[0].GetGpus()) }},
+		'E': {"REASON", func(s nodeSet) any { return cmp.Or(ui.OneLine(s[0].GetReason()), "none") }},
+		// Slurm has no letters for these.
+		'J': {"GRES_USED", func(s nodeSet) any { return gres(s[0], s[0].GetAllocatedGpus()) }},
+		'Q': {"ALLOCMEM", func(s nodeSet) any { return s[0].GetAllocatedMemoryMib() }},
 	}
+}
+
+// gres describes a number of a node's GPUs.
+func gres(n *berthv1.SlurmNode, gpus uint32) string {
+	if n.GetGpus() == 0 {
+		return "(null)"
+	}
+	return fmt.Sprintf("gpu:%s:%d", strings.ToLower(strings.ReplaceAll(n.GetGpuModel(), " ", "_")), gpus)
+}
+
+func formatLimit(limit *durationpb.Duration, absent string) string {
+	if limit == nil {
+		return absent
+	}
+	return slurm.FormatTime(limit.AsDuration(), false)
+}
+
+// infoNames maps the fields of --Format to those of --format.
+var infoNames = map[string]string{
+	"partition": "P", "partitionname": "R", "available": "a", "time": "l", "defaulttime": "L", "nodes": "D", "nodelist": "N", "nodehost": "n", "statecompact": "t",
+	"statelong": "T", "cpus": "c", "cpusstate": "C", "memory": "m", "allocmem": "Q", "features": "f", "gres": "G", "gresused": "J", "reason": "E",
+}
+
+var longField = regexp.MustCompile(`^(\w+)(?::(\.?\d{0,4})([^%]*))?$`)
+
+// shortFormat translates the value of --Format, such as "NodeList:10,GresUsed".
+func shortFormat(long string) (format string, _ error) {
+	for _, item := range split(long) {
+		if !strings.Contains(item, ":") {
+			item += ":20"
+		}
+		m := longField.FindStringSubmatch(item)
+		if m == nil || infoNames[strings.ToLower(m[1])] == "" {
+			return "", fmt.Errorf("the field %.40q is not supported", strings.TrimSuffix(item, ":20"))
+		}
+		format += "%" + m[2] + infoNames[strings.ToLower(m[1])] + m[3]
+	}
+	return format, nil
+}
+
+// nodes returns the nodes of all partitions.
+func (c *invocation) nodes(ctx context.Context) ([]*berthv1.SlurmNode, error) {
+	api, err := c.api()
+	if err != nil {
+		return nil, err
+	}
+	resp, err := api.Slurm.ListSlurmPartitions(ctx, &berthv1.ListSlurmPartitionsRequest{})
+	return resp.GetNodes(), err
 }
 
 func (c *invocation) sinfo(ctx context.Context, args []string) error {
@@ -73,19 +125,16 @@ func (c *invocation) sinfo(ctx context.Context, args []string) error {
 	format := c.Getenv("SINFO_FORMAT")
 	err := c.parseOnlyOptions(slices.Concat([]option{
 		values("p,partition=", &partitions), hosts("n,nodes=", &names), values("t,states=", &states), flag("N,Node", &perNode), text("o,format=", &format), flag("h,noheader", &noHeader),
-	}, harmless("a,all e,exact local"), c.ignored("l,long s,summarize S,sort= M,clusters="), refused("O,Format= R,list-reasons T,reservation i,iterate= json")), args)
+		{spec: "O,Format=", set: func(value string) (err error) { format, err = shortFormat(value); return err }},
+	}, harmless("a,all e,exact local"), c.ignored("l,long s,summarize S,sort= M,clusters="), refused("R,list-reasons T,reservation i,iterate= json")), args)
 	if err != nil {
 		return err
 	}
-	api, err := c.api()
+	nodes, err := c.nodes(ctx)
 	if err != nil {
 		return err
 	}
-	resp, err := api.Slurm.ListSlurmPartitions(ctx, &berthv1.ListSlurmPartitionsRequest{})
-	if err != nil {
-		return err
-	}
-	nodes, defaultPartition, nameWidth, partitionWidth := resp.GetNodes(), "default", len("NODELIST"), len("PARTITION")
+	defaultPartition, nameWidth, partitionWidth := "default", len("NODELIST"), len("PARTITION")
 	if len(nodes) > 0 && nodes[0].GetPartition() == nodes[len(nodes)-1].GetPartition() {
 		defaultPartition = nodes[0].GetPartition()
 	}

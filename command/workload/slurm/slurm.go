@@ -40,11 +40,14 @@ type program struct {
 var programs = []program{
 	{"sbatch", "[OPTION...] [SCRIPT] [ARG...]", "Submit a batch script", (*invocation).sbatch},
 	{"srun", "[OPTION...] COMMAND...", "Run a command as a job, or as a step of the current job", (*invocation).srun},
+	{"salloc", "[OPTION...] [COMMAND...]", "Allocate nodes, and run a shell or a command on the first", (*invocation).salloc},
 	{"squeue", "[OPTION...]", "List pending and running Slurm jobs", (*invocation).squeue},
 	{"scancel", "[OPTION...] [ID...]", "Cancel or signal Slurm jobs", (*invocation).scancel},
 	{"sacct", "[OPTION...]", "List current and finished Slurm jobs", (*invocation).sacct},
 	{"sinfo", "[OPTION...]", "List partitions and their nodes", (*invocation).sinfo},
-	{"scontrol", "COMMAND...", "Show a job, expand a host list or requeue a job", (*invocation).scontrol},
+	{"scontrol", "COMMAND...", "Show jobs and nodes, and hold, change or requeue jobs", (*invocation).scontrol},
+	{"sacctmgr", "[OPTION...] show ENTITY [CONDITION...]", "List your accounts", (*invocation).sacctmgr},
+	{"sshare", "[OPTION...]", "List your accounts and their shares", (*invocation).sshare},
 	{serveSteps, "", "Run the tasks that srun sends to this node", (*invocation).serveSteps},
 }
 

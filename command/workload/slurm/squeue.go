@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +18,7 @@ import (
 const (
 	queueFormat     = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R"
 	longQueueFormat = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R"
+	startFormat     = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R"
 	// recentlyFinished is how long squeue can show a finished job. Workflow managers poll for its result.
 	recentlyFinished = 5 * time.Minute
 )
@@ -41,7 +43,7 @@ var queueColumns = map[byte]column[row]{
 	'l': {"TIME_LIMIT", func(r row) any { return r.limit(0, false) }},
 	'L': {"TIME_LEFT", func(r row) any { return r.limit(r.elapsed(), false) }},
 	'V': {"SUBMIT_TIME", func(r row) any { return formatTime(r.job.GetSubmitTime(), "N/A") }},
-	'S': {"START_TIME", func(r row) any { return formatTime(r.GetStartTime(), "N/A") }},
+	'S': {"START_TIME", func(r row) any { return formatTime(r.start(), "N/A") }},
 	'e': {"END_TIME", func(r row) any { return formatTime(r.endOrDeadline(), "N/A") }},
 	'D': {"NODES", func(r row) any { return r.job.GetOptions().GetNodes() }},
 	'C': {"CPUS", func(r row) any { return r.cpus() }},
@@ -58,6 +60,7 @@ var queueColumns = map[byte]column[row]{
 	'f': {"FEATURES", func(r row) any { return cmp.Or(strings.Join(r.job.GetOptions().GetFeatures(), "&"), "(null)") }},
 	'Z': {"WORK_DIR", func(r row) any { return r.job.GetOptions().GetWorkDir() }},
 	'N': {"NODELIST", func(r row) any { return slurm.CompressHosts(r.GetNodes()) }},
+	'Y': {"SCHEDNODES", func(row) any { return "(null)" }},
 	'B': {"EXEC_HOST", func(r row) any { return append(slices.Clone(r.GetNodes()), "n/a")[0] }},
 	'R': {"NODELIST(REASON)", func(r row) any {
 		if r.GetReason() != "" {
@@ -68,28 +71,30 @@ var queueColumns = map[byte]column[row]{
 }
 
 func (r row) endOrDeadline() *timestamppb.Timestamp {
-	if limit := r.job.GetOptions().GetTimeLimit(); r.GetEndTime() == nil && limit != nil && r.GetStartTime() != nil {
-		return timestamppb.New(r.GetStartTime().AsTime().Add(limit.AsDuration()))
+	if limit := r.job.GetOptions().GetTimeLimit(); r.GetEndTime() == nil && limit != nil && r.start() != nil {
+		return timestamppb.New(r.start().AsTime().Add(limit.AsDuration()))
 	}
 	return r.GetEndTime()
 }
 
 func (c *invocation) squeue(ctx context.Context, args []string) error {
 	var f filter
-	var noHeader, long, elements bool
+	var noHeader, long, elements, byStart bool
 	format := c.Getenv("SQUEUE_FORMAT")
 	rest, err := c.parse(slices.Concat([]option{
 		{spec: "j,jobs=", set: f.addIDs}, {spec: "t,states=", set: f.addStates}, values("u,user=", &f.users), flag("me", &f.me),
 		values("p,partition=", &f.partitions), values("A,account=", &f.accounts), values("n,name=", &f.names),
-		text("o,format=", &format), flag("h,noheader", &noHeader), flag("l,long", &long), flag("r,array", &elements),
-	}, harmless("a,all local noconvert"), c.ignored("S,sort= M,clusters="), refused("O,Format= i,iterate= s,steps[=] start w,nodelist= json")), args, true)
+		text("o,format=", &format), flag("h,noheader", &noHeader), flag("l,long", &long), flag("r,array", &elements), flag("start", &byStart),
+	}, harmless("a,all local noconvert"), c.ignored("S,sort= M,clusters="), refused("O,Format= i,iterate= s,steps[=] w,nodelist= json")), args, true)
 	if err == nil && f.addIDs(strings.Join(rest, ",")) != nil {
 		err = invalid("unexpected argument %.80q", rest[0])
 	}
 	if err != nil {
 		return err
 	}
-	if long {
+	if byStart {
+		format, f.states = cmp.Or(format, startFormat), split(cmp.Or(strings.Join(f.states, ","), "PENDING"))
+	} else if long {
 		format = cmp.Or(format, longQueueFormat)
 	}
 	header, line, err := formatter(cmp.Or(format, queueFormat), queueColumns)
@@ -112,13 +117,7 @@ func (c *invocation) squeue(ctx context.Context, args []string) error {
 	if elements {
 		rows = expand(rows)
 	}
-	slices.SortStableFunc(rows, func(a, b row) int {
-		order := cmp.Or(cmp.Compare(a.job.GetPartition(), b.job.GetPartition()), cmp.Compare(stateCodes[a.state()], stateCodes[b.state()]))
-		if order == 0 && a.GetState() == berthv1.SlurmRecord_pending {
-			return cmp.Compare(b.job.GetPriority(), a.job.GetPriority())
-		}
-		return order
-	})
+	sortQueue(rows, byStart)
 	if !noHeader {
 		fmt.Fprintln(c.Out, header)
 	}
@@ -126,4 +125,18 @@ func (c *invocation) squeue(ctx context.Context, args []string) error {
 		fmt.Fprintln(c.Out, line(r))
 	}
 	return nil
+}
+
+func sortQueue(rows []row, byStart bool) {
+	slices.SortStableFunc(rows, func(a, b row) int {
+		order := cmp.Or(cmp.Compare(a.job.GetPartition(), b.job.GetPartition()), cmp.Compare(stateCodes[a.state()], stateCodes[b.state()]))
+		if order == 0 && a.GetState() == berthv1.SlurmRecord_pending {
+			return cmp.Compare(b.job.GetPriority(), a.job.GetPriority())
+		}
+		return order
+	})
+	if byStart { // unknown times are last
+		seconds := func(r row) int64 { return cmp.Or(r.start().GetSeconds(), math.MaxInt64) }
+		slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(seconds(a), seconds(b)) })
+	}
 }

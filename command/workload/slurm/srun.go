@@ -32,8 +32,10 @@ type runRequest struct {
 	jobID                              string
 	// waitAfterExit is how long the other tasks may run after one has exited. 0: without a limit.
 	waitAfterExit time.Duration
-	// hasStep is set if a new job's command is another srun, which reports the failures of its tasks.
+	// hasStep is set if a new job's command is not a task: the srun that it starts reports the failures of its own.
 	hasStep bool
+	// granted, if set, is called when a new job has started.
+	granted func(id uint64)
 }
 
 func (r *runRequest) options(c *invocation) []option {
@@ -49,13 +51,13 @@ func (r *runRequest) options(c *invocation) []option {
 		}},
 		{spec: "mpi=", hidden: true, set: func(value string) error {
 			if value != "none" {
-				c.warn("--mpi is ignored: the tasks get no PMI server")
+				return errors.New("the tasks get no PMI server; start MPI programs with mpirun")
 			}
 			return nil
 		}},
 		c.cpuBind("cpu-bind="), c.cpuBind("cpu_bind="),
-	}, harmless("u,unbuffered exact whole E,preserve-env"), c.ignored("accel-bind= slurmd-debug= X,disable-status quit-on-interrupt I,immediate[=] resv-ports[=]"),
-		refused("multi-prog r,relative= het-group= bcast[=] prolog= epilog= task-prolog= task-epilog= x11[=] test-only"))
+	}, harmless("u,unbuffered exact whole E,preserve-env"), c.ignored("slurmd-debug= X,disable-status quit-on-interrupt"),
+		refused("accel-bind= I,immediate[=] resv-ports[=] multi-prog r,relative= het-group= bcast[=] prolog= epilog= task-prolog= task-epilog= x11[=] test-only"))
 }
 
 // cpuBind warns unless the value asks for no binding.
@@ -83,12 +85,17 @@ func (c *invocation) srun(ctx context.Context, args []string) error {
 	}
 	// Only a job with one task that writes to srun can do without a step.
 	direct := max(r.GetNodes(), r.GetTasks(), r.GetTasksPerNode(), uint32(len(r.GetNodeList()))) <= 1 && r.GetTasksPerGpu() == 0 && r.GetGpus() <= 1 &&
-		!r.label && r.GetOutput()+r.GetError()+r.GetInput() == ""
-	r.Name, r.Interactive, r.NoRequeue = cmp.Or(r.GetName(), filepath.Base(command[0])), true, true
+		!r.label && r.gpuBind == "" && r.GetOutput()+r.GetError()+r.GetInput() == ""
+	r.Name = cmp.Or(r.GetName(), filepath.Base(command[0]))
 	if r.hasStep = !direct && !r.pty; r.hasStep {
 		command = slices.Concat([]string{stepd.BinDir + "/srun"}, r.stepArgs(), command)
 	}
-	r.Input, r.Output, r.Error = "", "", ""
+	return c.runAttached(ctx, r, command)
+}
+
+// runAttached runs a command as a new job, with this process's streams. The job ends with the command or this process.
+func (c *invocation) runAttached(ctx context.Context, r *runRequest, command []string) error {
+	r.Input, r.Output, r.Error, r.Interactive, r.NoRequeue = "", "", "", true, true
 	q, err := r.submission(c, &berthv1.SlurmSecrets{Args: command})
 	if err != nil {
 		return err
@@ -107,7 +114,7 @@ func (c *invocation) srun(ctx context.Context, args []string) error {
 	defer cancel()
 	_, cancelErr := c.Client.Slurm.ControlSlurmJob(cancelCtx, &berthv1.ControlSlurmJobRequest{Id: resp.GetId(), Action: berthv1.ControlSlurmJobRequest_cancel})
 	if ctx.Err() != nil && cancelErr == nil {
-		fmt.Fprintf(c.Err, "srun: job %d was cancelled\n", resp.GetId())
+		fmt.Fprintf(c.Err, "%s: job %d was cancelled\n", c.name, resp.GetId())
 		return &cli.ExitStatus{Code: cli.ExitInterrupted}
 	}
 	return err
@@ -126,7 +133,7 @@ func (r *runRequest) stepArgs() []string {
 func (c *invocation) attach(ctx context.Context, id uint64, r *runRequest) (int, error) {
 	queued := time.AfterFunc(queuedAfter, func() {
 		if !r.quiet {
-			fmt.Fprintf(c.Err, "srun: job %d queued and waiting for resources\n", id)
+			fmt.Fprintf(c.Err, "%s: job %d queued and waiting for resources\n", c.name, id)
 		}
 	})
 	defer queued.Stop()
@@ -139,7 +146,10 @@ func (c *invocation) attach(ctx context.Context, id uint64, r *runRequest) (int,
 		if record.GetState() != berthv1.SlurmRecord_running {
 			return 0, errEnded(job)
 		}
-		queued.Stop()
+		if queued.Stop(); r.granted != nil {
+			r.granted(id)
+			r.granted = nil
+		}
 		exit, err := c.exec(ctx, record.GetAllocId(), r.pty)
 		switch {
 		case problem.Is(err, problem.Conflict): // the task is still being prepared

@@ -39,8 +39,11 @@ func (c *invocation) runStep(ctx context.Context, r *runRequest, command []strin
 	if err != nil {
 		return err
 	}
-	if image := r.GetContainerImage(); image != "" && image != a.job.GetOptions().GetContainerImage() {
-		return invalid("a step cannot have its own image; pass --container-image to sbatch")
+	if err := a.checkStep(r); err != nil {
+		return err
+	}
+	if r.pty && r.GetTasks() == 0 {
+		r.Tasks = 1
 	}
 	shape, err := a.shape(r.SlurmOptions)
 	if err != nil {
@@ -67,16 +70,18 @@ func (c *invocation) runStep(ctx context.Context, r *runRequest, command []strin
 	if err != nil {
 		return err
 	}
-	var tasks []*task
-	for i, n := range nodes {
-		for range shape.counts[i] {
-			l, err := a.connect(ctx, n.rank, c.Environ())
-			if err != nil {
-				return invalid("cannot reach node %s: %w", step.Nodes[i], err)
-			}
-			defer l.Close()
-			tasks = append(tasks, &task{link: l, rank: len(tasks), node: step.Nodes[i], consumed: make(chan bool, 1)})
+	if r.pty {
+		if len(starts) > 1 || nodes[0].rank != int(a.roster.GetRank()) {
+			return invalid("in a job, --pty runs only one task, on the node of srun")
 		}
+		return c.runOnTerminal(starts[0], signals)
+	}
+	tasks, err := a.connectTasks(ctx, step, nodes, c.Environ())
+	for _, t := range tasks {
+		defer t.Close()
+	}
+	if err != nil {
+		return err
 	}
 	for i, t := range tasks {
 		t.send(&frame{Body: &berthv1.SlurmTaskFrame_Start_{Start: starts[i]}})
@@ -85,9 +90,23 @@ func (c *invocation) runStep(ctx context.Context, r *runRequest, command []strin
 	return &cli.ExitStatus{Code: c.supervise(r, tasks, signals)}
 }
 
+// connectTasks returns a link for each task of a step. With an error, it returns those that it has opened.
+func (a allocation) connectTasks(ctx context.Context, step slurm.Step, nodes []placedNode, own []string) (tasks []*task, _ error) {
+	for i, n := range nodes {
+		for range step.Counts[i] {
+			l, err := a.connect(ctx, n.rank, own)
+			if err != nil {
+				return tasks, invalid("cannot reach node %s: %w", step.Nodes[i], err)
+			}
+			tasks = append(tasks, &task{link: l, rank: len(tasks), node: step.Nodes[i], consumed: make(chan bool, 1)})
+		}
+	}
+	return tasks, nil
+}
+
 // describeTasks returns each task's first frame and the step's input, and creates the output files.
 func (c *invocation) describeTasks(r *runRequest, step slurm.Step, shape stepShape, nodes []placedNode, command []string) (starts []*berthv1.SlurmTaskFrame_Start, input io.Reader, _ error) {
-	dir, err := filepath.Abs(r.GetWorkDir())
+	dir, err := filepath.Abs(cmp.Or(r.containerDir, r.GetWorkDir()))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -100,9 +119,9 @@ func (c *invocation) describeTasks(r *runRequest, step slurm.Step, shape stepSha
 			if r.GetCpusPerTask() > 0 {
 				env.Set("SLURM_CPUS_PER_TASK", r.GetCpusPerTask())
 			}
-			gpus := n.gpus
-			if per := shape.gpusPerTask; per > 0 {
-				gpus = gpus[local*per : (local+1)*per]
+			gpus, err := shape.taskGPUs(cmp.Or(r.gpuBind, own[gpuBindVariable]), n, local)
+			if err != nil {
+				return nil, nil, err
 			}
 			if delete(env, stepGPUs); len(gpus) > 0 {
 				env[stepGPUs] = strings.ReplaceAll(strings.Trim(fmt.Sprint(gpus), "[]"), " ", ",")

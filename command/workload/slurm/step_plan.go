@@ -49,6 +49,37 @@ type stepShape struct {
 	cpusPerTask uint32
 	// gpusPerTask and gpusPerNode are 0 unless the tasks see only some of their node's GPUs.
 	gpusPerTask, gpusPerNode uint32
+	// jobGPUs is the number of GPUs that the job has on each node.
+	jobGPUs uint32
+}
+
+// checkStep refuses the options of srun that only a new job can honour.
+func (a allocation) checkStep(r *runRequest) error {
+	switch {
+	case r.GetHold() || r.GetBegin() != nil:
+		return invalid("a step cannot be held or deferred")
+	case len(r.GetGres()) > 0 && len(a.job.GetOptions().GetGres())+int(slurm.GPUsPerNode(a.job.GetOptions())) == 0:
+		return invalid("the job has no devices for --gres; pass the option to sbatch")
+	case r.pty && r.GetInput()+r.GetOutput()+r.GetError() != "":
+		return invalid("--pty cannot be combined with --input, --output or --error")
+	}
+	return r.checkStepContainer(a.job.GetOptions())
+}
+
+// taskGPUs returns the positions of a task's GPUs among those of its node's grant. Empty: all. bind is the value of --gpu-bind.
+func (s stepShape) taskGPUs(bind string, n placedNode, task uint32) ([]int, error) {
+	if bind == "" {
+		return gpuBinding{gpusPerTask: s.gpusPerTask, tasksPerGPU: 1}.of(task, n.gpus)
+	}
+	binding, err := parseGPUBind(bind)
+	if err != nil {
+		return nil, invalid("invalid %s %.80q: %w", gpuBindVariable, bind, err)
+	}
+	gpus := n.gpus
+	for i := 0; len(n.gpus) == 0 && i < int(s.jobGPUs); i++ {
+		gpus = append(gpus, i)
+	}
+	return binding.of(task, gpus)
 }
 
 // shape applies the options of srun to the job. As in Slurm, the step inherits the job's numbers of tasks.
@@ -76,7 +107,7 @@ func (a allocation) shape(r *berthv1.SlurmOptions) (s stepShape, _ error) {
 		return s, invalid("more processors requested than permitted: the job has %d CPUs on each node", a.job.GetCpusPerNode())
 	}
 	gpus := slurm.GPUsPerNode(job)
-	s.gpusPerNode = max(r.GetGpusPerNode(), slurm.CeilDiv(r.GetGpus(), nodes))
+	s.jobGPUs, s.gpusPerNode = gpus, max(r.GetGpusPerNode(), slurm.CeilDiv(r.GetGpus(), nodes))
 	if s.gpusPerTask = r.GetGpusPerTask(); s.gpusPerTask == 0 && s.gpusPerNode == 0 && job.GetGpusPerTask()*s.counts[0] <= gpus {
 		s.gpusPerTask = job.GetGpusPerTask()
 	}
