@@ -29,6 +29,8 @@ type Holder struct {
 	// Standby is set if the allocation is out of service. It is the cheapest victim, also for its
 	// own job.
 	Standby bool
+	// Reclaimed is set on a victim that is preempted because it uses borrowed quota.
+	Reclaimed bool
 
 	milli, memory uint64
 }

@@ -30,7 +30,7 @@ const maxQuotaPreemptions = 64
 //
 // Victims have a lower priority than the priority argument. If the namespace's quota is exhausted,
 // the namespace's own allocations are preempted to free quota. An instance within its namespace's
-// quota may also reclaim capacity that other namespaces have borrowed. An instance that must
+// quota first reclaims capacity that other namespaces have borrowed. An instance that must
 // borrow quota preempts only in its own namespace. A priority of 0 preempts nothing.
 //
 // The cheapest victim set has, in this order:
@@ -47,15 +47,24 @@ const maxQuotaPreemptions = 64
 func (t *Trial) Preempt(ask *Ask, priority uint32) []Way {
 	g, each := ask.Group, ask.Group.LeastUse()
 	allowed, _ := t.f.instancesInQuota(ask.asPartial())
-	s := t.newPreemptSearch(ask, nodeSearch{policy: t.f.preemptPolicyOf(g, priority, &each)})
 	var ways []Way
-	for len(ways) < allowed {
-		way, ok := s.next()
-		if !ok {
+	for _, stage := range t.stages(t.f.preemptPolicyOf(g, priority, &each)) {
+		policy := func() preemptPolicy { // each placement may use up the namespace's own quota
+			r := t.f.preemptPolicyOf(g, priority, &each)
+			r.reclaimOnly = stage.reclaimOnly
+			return r
+		}
+		if len(ways) == allowed {
 			break
 		}
-		ways = append(ways, way)
-		s.node.policy = t.f.preemptPolicyOf(g, priority, &each)
+		s := t.newPreemptSearch(ask.remaining(ways), nodeSearch{policy: policy()})
+		for len(ways) < allowed {
+			way, ok := s.next()
+			if !ok {
+				break
+			}
+			ways, s.node.policy = append(ways, way), policy()
+		}
 	}
 	for range maxQuotaPreemptions {
 		rest := ask.remaining(ways)
@@ -193,6 +202,7 @@ func (s *preemptSearch) push(slot int32) {
 func (s *preemptSearch) commit(o nodeVictims) (Way, bool) {
 	t, mark := s.t, len(s.t.steps)
 	victims := slices.Concat(t.unitsOf(o.victims)...)
+	s.node.policy.markReclaimed(victims)
 	t.evict(o.stopping)
 	t.evict(victims)
 	placed := t.Place(&Ask{Group: s.node.group, Count: 1, within: []int32{o.slot}})

@@ -33,7 +33,12 @@ func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 		return nil, false
 	}
 	demand := demandOf(asks)
-	return t.preemptAll(asks, t.f.preemptPolicyOf(asks[0].Group, priority, &demand), searchEffort{tests: maxGangTests, exact: true})
+	for _, r := range t.stages(t.f.preemptPolicyOf(asks[0].Group, priority, &demand)) {
+		if ways, ok := t.preemptAll(asks, r, searchEffort{tests: maxGangTests, exact: true}); ok {
+			return ways, true
+		}
+	}
+	return nil, false
 }
 
 // searchEffort limits the work of a gangSearch.
@@ -168,14 +173,11 @@ func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
 		if rest.wanted() == 0 {
 			continue
 		}
-		search := t.newPreemptSearch(rest, node)
-		for range rest.wanted() {
-			way, ok := search.next()
-			if !ok {
-				return failed
-			}
-			victims = append(victims, way.Victims...)
+		more, ok := t.victimsFor(rest, node)
+		if !ok {
+			return failed
 		}
+		victims = append(victims, more...)
 	}
 	// PlaceGang does not know the nodes chosen above, so check that it finds a placement.
 	t.undoTo(mark)
@@ -184,6 +186,20 @@ func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
 		return failed
 	}
 	return newGangPlan(asks, units)
+}
+
+// victimsFor preempts for one instance of the ask after another. It reports whether all are placed.
+func (t *Trial) victimsFor(ask *Ask, node nodeSearch) (victims []Holder, ok bool) {
+	var ways []Way
+	for _, node.policy = range t.stages(node.policy) {
+		search := t.newPreemptSearch(ask.remaining(ways), node)
+		for way, found := search.next(); found; way, found = search.next() {
+			if ways, victims = append(ways, way), append(victims, way.Victims...); len(ways) == ask.wanted() {
+				return victims, true
+			}
+		}
+	}
+	return nil, false
 }
 
 // freeQuota evicts the cheapest allocations of the asks' own namespace until the quota covers the
@@ -200,7 +216,7 @@ func (s *gangSearch) freeQuota(asks []*Ask, r *preemptPolicy) (victims []Holder)
 	slices.SortFunc(own, func(a, b Holder) int {
 		return cmp.Or(cmp.Compare(a.cost(), b.cost()), cmp.Compare(a.GangSize, b.GangSize), youngestFirst(&a, &b))
 	})
-	budget := t.newBudget(r)
+	budget := t.newBudget(r, nil)
 	for _, u := range t.unitsOf(own) {
 		lacking, use := t.f.quotas.shortfall(r.namespace, &demand), u.use()
 		if lacking.empty() {
@@ -228,7 +244,8 @@ func (s *gangSearch) improve(plan *gangPlan) {
 			s.minimize(other)
 		}
 	}
-	if s.best != nil && !s.exact {
+	// The exact search would replace borrowers by any victims of a lower priority.
+	if s.best != nil && (!s.exact || s.reclaims(s.best)) {
 		return
 	}
 	holders := s.holders(plan.asks, func(h *Holder) bool { return s.t.mayPreempt(&r, h) })
@@ -260,7 +277,7 @@ func pick(units []victimUnit, set []int) []victimUnit {
 
 // victimSearch builds the input of package victim for a choice among units.
 func (s *gangSearch) victimSearch(asks []*Ask, units []victimUnit) *victim.Gang {
-	f, budget := s.t.f, s.t.newBudget(&s.policy)
+	f, budget := s.t.f, s.t.newBudget(&s.policy, s.t.scarceFor(asks))
 	g := &victim.Gang{
 		Remove: func(i int) {
 			for _, h := range units[i] {
@@ -277,7 +294,10 @@ func (s *gangSearch) victimSearch(asks []*Ask, units []victimUnit) *victim.Gang 
 		Tests:   &s.tests,
 	}
 	for _, u := range units {
-		budget.load(u) // must run before Remove changes the namespaces' usage
+		// The limits must be read before Remove changes the usage of namespaces and nodes.
+		if budget.load(u); !s.policy.outranks(&u[0]) {
+			budget.scarce(u)
+		}
 		g.Candidates = append(g.Candidates, u.candidate())
 	}
 	return g
@@ -286,6 +306,7 @@ func (s *gangSearch) victimSearch(asks []*Ask, units []victimUnit) *victim.Gang 
 // commit evicts the best plan's victims, places the gang and assigns each victim to a Way.
 func (s *gangSearch) commit(stopping []Holder) ([]Way, bool) {
 	t, asks, victims := s.t, s.best.asks, slices.Concat(s.best.units...)
+	s.policy.markReclaimed(victims)
 	t.evict(victims)
 	placed, ok := t.f.placeTogether(asks)
 	if len(placed) == 0 {

@@ -66,7 +66,7 @@ func (s *nodeSearch) collectCandidates(slot int32) bool {
 		}
 	}
 	if limited {
-		s.applyBudgets()
+		s.applyBudgets(s.trial.f.nodes[slot].node.GetId())
 	}
 	return true
 }
@@ -74,9 +74,15 @@ func (s *nodeSearch) collectCandidates(slot int32) bool {
 // applyBudgets drops the candidates whose preemption would exceed a disruption budget, or reclaim
 // more than their namespace has borrowed. It prefers to keep the candidates with the lowest
 // priority, and then the youngest.
-func (s *nodeSearch) applyBudgets() {
+func (s *nodeSearch) applyBudgets(nodeID string) {
 	slices.SortFunc(s.candidates, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.cost(), b.cost()), youngestFirst(&a, &b)) })
-	budget, gangs := s.trial.newBudget(&s.policy), map[string]bool{}
+	var scarce *Use
+	budget, gangs := s.trial.newBudget(&s.policy, func(victimUnit) Use {
+		if scarce == nil {
+			scarce = new(s.trial.scarceOn(nodeID, s.group, 1))
+		}
+		return *scarce
+	}), map[string]bool{}
 	s.candidates = slices.DeleteFunc(s.candidates, func(h Holder) bool {
 		switch {
 		case s.policy.sameJob(&h), s.nodeOnly && !s.policy.outranks(&h):

@@ -24,6 +24,8 @@ type preemptPolicy struct {
 	// reclaim is set if the job is within its namespace's own quota. The job may then preempt
 	// allocations of any priority that use borrowed quota.
 	reclaim bool
+	// reclaimOnly keeps the job from preempting by priority, except standby and best-effort work.
+	reclaimOnly bool
 }
 
 // preemptPolicyOf returns the policy of a job that needs demand in addition to its namespace's usage.
@@ -45,7 +47,7 @@ func (r *preemptPolicy) sameJob(h *Holder) bool {
 
 // outranks reports whether h may be preempted because of its priority.
 func (r *preemptPolicy) outranks(h *Holder) bool {
-	return h.Priority < r.priority && (!r.ownNamespace || h.Alloc.GetNamespace() == r.namespace)
+	return h.Priority < r.priority && (!r.reclaimOnly || h.cost() == 0) && (!r.ownNamespace || h.Alloc.GetNamespace() == r.namespace)
 }
 
 // mayPreempt reports whether h is a preemption candidate. It does not check disruption budgets or
@@ -112,10 +114,13 @@ type preemptBudget struct {
 	policy   *preemptPolicy
 	budgets  map[GroupKey]int
 	borrowed map[string]*Use
+	// scarce returns the resources that the job lacks on a unit's nodes. It is called only for units
+	// that the job does not outrank.
+	scarce func(victimUnit) Use
 }
 
-func (t *Trial) newBudget(r *preemptPolicy) *preemptBudget {
-	return &preemptBudget{t: t, policy: r, budgets: map[GroupKey]int{}, borrowed: map[string]*Use{}}
+func (t *Trial) newBudget(r *preemptPolicy, scarce func(victimUnit) Use) *preemptBudget {
+	return &preemptBudget{t: t, policy: r, budgets: map[GroupKey]int{}, borrowed: map[string]*Use{}, scarce: scarce}
 }
 
 // load reads the limits that apply to u from the trial, unless they were read before.
@@ -136,8 +141,8 @@ func (a *preemptBudget) load(u victimUnit) {
 }
 
 // charge subtracts u from the budget. It reports false, and changes nothing, if u exceeds the
-// budget. A unit is reclaimed whole if its namespace still borrows any resource that the unit
-// holds.
+// budget. A unit is reclaimed whole if it holds a scarce resource that its namespace still
+// borrows.
 func (a *preemptBudget) charge(u victimUnit) bool {
 	a.load(u)
 	lost := map[GroupKey]int{}
@@ -151,8 +156,8 @@ func (a *preemptBudget) charge(u victimUnit) bool {
 		}
 	}
 	if namespace := u[0].Alloc.GetNamespace(); !a.policy.outranks(&u[0]) {
-		use := u.use()
-		if !a.borrowed[namespace].overlaps(&use) {
+		use, scarce := u.use(), a.scarce(u)
+		if !a.t.f.quotas.repays(namespace, &use, a.borrowed[namespace], &scarce) {
 			return false
 		}
 		rest := a.borrowed[namespace].minus(&use)
@@ -166,7 +171,7 @@ func (a *preemptBudget) charge(u victimUnit) bool {
 
 // covers reports whether all units may be preempted together, without charging them.
 func (a *preemptBudget) covers(units []victimUnit) bool {
-	rest := a.t.newBudget(a.policy)
+	rest := a.t.newBudget(a.policy, a.scarce)
 	for _, u := range units {
 		a.load(u)
 	}

@@ -112,10 +112,13 @@ func LimitDefaultPriority(l *berthv1.Limits, job, sent *berthv1.Job) *berthv1.Jo
 	return job
 }
 
+// AllowsPreemption reports whether the limits, which may be nil, let jobs preempt.
+func AllowsPreemption(l *berthv1.Limits) bool { return l == nil || l.Preempt == nil || l.GetPreempt() }
+
 // LimitPreemption returns a job that does not preempt, if the limits forbid preemption. It does not
 // modify its arguments.
 func LimitPreemption(l *berthv1.Limits, job *berthv1.Job) *berthv1.Job {
-	if l != nil && l.Preempt != nil && !l.GetPreempt() {
+	if !AllowsPreemption(l) {
 		job = proto.CloneOf(job)
 		job.Preempt = new(false)
 	}

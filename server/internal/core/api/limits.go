@@ -53,6 +53,10 @@ func applyLimits(ctx context.Context, view *state.View, job *berthv1.Job) (*bert
 	if err == nil && view.Job(ns, job.GetName()) == nil {
 		err = resourcerules.CheckCount(securitykind.CountedJobs(view.Jobs(ns, "")), securitykind.MaxCount(l, "job"), "job", ns)
 	}
+	// The scheduler applies the limit on preemption itself, if the job records whose limits bind it.
+	if view.FeatureLevel() >= securitykind.EgressPolicy.Since && (job.GetByTenant() || !rpc.IsTenant(ctx)) {
+		return job, err
+	}
 	return securitykind.LimitPreemption(l, job), err
 }
 

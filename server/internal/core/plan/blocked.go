@@ -70,7 +70,7 @@ func (l *Loop) enqueueAsks(j *job, sets []*askSet, served map[*askSet]int) (wait
 		w, shape := &queue.Waiter{Asks: asks, Left: set.remaining}, queue.Shape{}
 		if !inert {
 			shape = queue.Shape{Group: set.group, Instance: set.group.LeastUse(), Unit: need, Replaces: set.replaces}
-			shape.Preempts = served[set] < set.remaining && !set.provisional && !set.group.BestEffort() && preempts(spec, l.view.SchedulerConfig())
+			shape.Preempts = served[set] < set.remaining && !set.provisional && !set.group.BestEffort() && l.preempts(spec)
 			shape.Private = len(sets) > 1 || served[set] > 0 || dependsOnJob(spec, set)
 			shape.ID = fmt.Sprint(need, j.maxRunTime, shape.Preempts, " ", shapeID(set, shape.Private))
 		}

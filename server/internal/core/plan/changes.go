@@ -120,6 +120,7 @@ func (l *Loop) applyChange(c *state.Change, now time.Time, regrant map[string]bo
 		l.applyNetworkChange(c, now)
 	case state.TablePorts, state.TableResources:
 		l.applyPoolChange(c, now)
+		l.applyLimitsChange(c, now)
 		l.applyNetworkChange(c, now)
 	case state.TableServices:
 		l.applyServiceChange(c, now)

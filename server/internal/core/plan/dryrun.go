@@ -77,7 +77,7 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 		return result.Groups, nil
 	}
 	fleet := lazyFleet()
-	d := dryRun{fleet: fleet, outcomes: outcomes, spec: next, config: view.SchedulerConfig(), occupancy: newOccupancy(func() *state.View { return view })}
+	d := dryRun{fleet: fleet, outcomes: outcomes, spec: limitPreemption(view, next), config: view.SchedulerConfig(), occupancy: newOccupancy(func() *state.View { return view })}
 	d.occupancy.resizing = map[string]*resize{}
 	d.trial = d.occupancy.trial(fleet)
 	sets := splitByVolume(view, j.key.namespace, groupAsks(view, result.Asks, compiler(j, next)))

@@ -158,10 +158,10 @@ func (l *Loop) completeExplanation(j *job, rest []*askSet, atomic bool) {
 		if l.cachedExplanationFor(j, rest[0]) != nil {
 			return
 		}
-		key = explanationKey(w.spec, rest[0])
+		key = l.explanationKey(w.spec, rest[0])
 	}
 	l.withAccess(l.access(j, asksOf(rest, true), false), func() {
-		completeExplanations(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
+		completeExplanations(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), limitPreemption(l.view, w.spec), l.view.SchedulerConfig(), rest,
 			func(set *askSet) *berthv1.Explanation { return w.outcomes[set.name()].GetExplanation() }, atomic)
 	})
 	if !atomic {
@@ -174,12 +174,12 @@ func (l *Loop) cachedExplanationFor(j *job, set *askSet) *berthv1.Explanation {
 	if j.work.silent || len(l.explanations.entries) == 0 || l.fleet.Quotas().Limited(j.key.namespace) {
 		return nil
 	}
-	return l.explanations.lookup(explanationKey(j.work.spec, set), l.tick, j.work.now)
+	return l.explanations.lookup(l.explanationKey(j.work.spec, set), l.tick, j.work.now)
 }
 
 // explanationKey returns a key that is equal for asks with the same explanation.
-func explanationKey(spec *berthv1.Job, set *askSet) string {
-	return fmt.Sprint(set.remaining, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), " ", shapeID(set, dependsOnJob(spec, set)))
+func (l *Loop) explanationKey(spec *berthv1.Job, set *askSet) string {
+	return fmt.Sprint(set.remaining, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), l.preempts(spec), " ", shapeID(set, dependsOnJob(spec, set)))
 }
 
 // explanationCache limits the cost of explanations.

@@ -75,6 +75,8 @@ func (c *planExecutor) checkPreemptible(a *berthv1.Alloc) *berthv1.PlanConflict 
 		return refuse("job %q sets preempt = false", spec.GetName())
 	case c.l.view.SchedulerConfig().GetNoPreemption():
 		return refuse("preemption is disabled in the scheduler configuration")
+	case !c.l.preempts(spec):
+		return refuse("the limits of namespace %q set preempt = false", spec.GetNamespace())
 	case c.l.paused:
 		return conflict(berthv1.PlanConflict_paused, problem.Conflict, "stops", "the scheduler is paused")
 	case victim.Ending: // another job's stop is in flight

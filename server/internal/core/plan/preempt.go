@@ -81,7 +81,7 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 	}
 	if len(found) == remaining {
 		w.explainPredecessors(sets)
-	} else if evict && preempts(w.spec, l.view.SchedulerConfig()) {
+	} else if evict && l.preempts(w.spec) {
 		found = search(l.occupancy.on, j.priority)
 	}
 	if len(found) == 0 {
@@ -134,7 +134,7 @@ func (b *batch) evict(j *job, p preemption) {
 	w.preempting++
 	for _, v := range p.Victims {
 		reason := fmt.Sprintf(reasonPreempted, by, j.priority)
-		if v.Priority >= j.priority {
+		if v.Reclaimed {
 			reason = fmt.Sprintf(reasonReclaimed, by)
 		}
 		b.addChange(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(), DesiredReason: reason, PreemptedBy: by})

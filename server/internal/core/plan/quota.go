@@ -31,10 +31,14 @@ type quotas struct {
 	running map[string]map[uint32]int
 	// permanent caches, by namespace, the usage of allocations that are not expected to exit.
 	permanent map[string]scheduler.Use
+	limits    limitsCache
 }
 
 func newQuotas() quotas {
-	return quotas{changed: map[string]bool{}, borrowers: map[string]bool{}, running: map[string]map[uint32]int{}, permanent: map[string]scheduler.Use{}}
+	return quotas{
+		changed: map[string]bool{}, borrowers: map[string]bool{}, running: map[string]map[uint32]int{}, permanent: map[string]scheduler.Use{},
+		limits: limitsCache{},
+	}
 }
 
 // countRunning adds delta to the running jobs of j's namespace and priority, if j is running.
