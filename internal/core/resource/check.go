@@ -108,6 +108,18 @@ func CheckHostPort(text string) error {
 	return nil
 }
 
+// CheckRunTimes checks the fields default_run_time and max_run_time, which may be nil, against the bounds of a job's limit.
+func CheckRunTimes(byDefault, longest *durationpb.Duration) error {
+	const tenYears = 10 * 365 * 24 * time.Hour
+	if err := cmp.Or(CheckPeriod("default_run_time", byDefault, time.Second, tenYears), CheckPeriod("max_run_time", longest, time.Second, tenYears)); err != nil {
+		return err
+	}
+	if longest != nil && byDefault.AsDuration() > longest.AsDuration() {
+		return Invalid("default_run_time", "%s is longer than max_run_time (%s)", byDefault.AsDuration(), longest.AsDuration()).WithRemedy("shorten default_run_time")
+	}
+	return nil
+}
+
 // CheckPeriod checks the bounds of a duration, which may be nil.
 func CheckPeriod(field string, d *durationpb.Duration, least, most time.Duration) error {
 	if d != nil && (d.AsDuration() < least || d.AsDuration() > most) {

@@ -17,7 +17,7 @@ const maxVMCPURatio = 32
 // NodePool is the kind "node_pool". A pool exists as soon as an agent names it, and needs no resource.
 var NodePool = &resource.Kind[*berthv1.NodePoolPolicy]{
 	Info: resource.Info{
-		Name: "node_pool", Description: "Overcommitment and shared directories of the nodes in the pool with the same name.",
+		Name: "node_pool", Description: "Overcommitment, shared directories and batch job limits of the nodes in the pool with the same name.",
 		Scope: resource.Cluster, Since: 3, Read: "cluster-read", Write: "cluster-write", Controllers: []string{"node_pool"},
 		ValidateName: validateNodePoolName,
 	},
@@ -64,7 +64,8 @@ func validateNodePool(p *berthv1.NodePoolPolicy) error {
 		}
 		return nil
 	}
-	return cmp.Or(within("window", p.GetBestEffort().GetWindow(), 24*time.Hour), within("evict_after", p.GetBestEffort().GetEvictAfter(), time.Hour))
+	return cmp.Or(within("window", p.GetBestEffort().GetWindow(), 24*time.Hour), within("evict_after", p.GetBestEffort().GetEvictAfter(), time.Hour),
+		resource.CheckRunTimes(p.GetDefaultRunTime(), p.GetMaxRunTime()))
 }
 
 // PoolPolicy returns the policy of a node pool, or nil. get returns a stored resource, or nil.

@@ -75,7 +75,7 @@ func CompleteLimits(own, base *berthv1.Limits) *berthv1.Limits {
 	}
 	limits := proto.CloneOf(base)
 	for field := range own.ProtoReflect().Range {
-		if field.IsList() { // Merge would append
+		if !field.IsMap() { // Merge would append to a list, and mix the parts of two durations
 			limits.ProtoReflect().Clear(field)
 		}
 	}
@@ -117,7 +117,7 @@ func optional[T any](value *T) string {
 }
 
 func validateLimits(l *berthv1.Limits) error {
-	if err := validateNetworkModes(l); err != nil {
+	if err := cmp.Or(validateNetworkModes(l), resource.CheckRunTimes(l.GetDefaultRunTime(), l.GetMaxRunTime())); err != nil {
 		return err
 	}
 	for _, text := range l.GetStaticPorts() {

@@ -2,11 +2,21 @@ package securitykind
 
 import (
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
+
+func TestRunTimesAndCapsAreInherited(t *testing.T) {
+	stored := &berthv1.Limits{MaxRunTime: durationpb.New(1500 * time.Millisecond), DefaultRunTime: durationpb.New(time.Second), MaxUserJobs: new(uint32(4)), MaxUserGpus: new(uint32(8))}
+	want := &berthv1.Limits{MaxRunTime: durationpb.New(time.Hour), DefaultRunTime: durationpb.New(time.Second), MaxUserJobs: new(uint32(4)), MaxUserGpus: new(uint32(0))}
+	if got := inheritLimits(&berthv1.Limits{MaxRunTime: durationpb.New(time.Hour), MaxUserGpus: new(uint32(0))}, stored); !proto.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
 
 func TestOmittedGrantIsRevokedAndOmittedBoundStays(t *testing.T) {
 	stored := &berthv1.Limits{HostUsers: new(true), HostNetwork: new(false), NetworkModes: []string{"vf"}, MaxPriority: new(uint32(50))}

@@ -21,6 +21,7 @@ func coreAdmission() []feature.Step {
 		{Phase: feature.Prepare, On: feature.OpSubmit, Run: feature.Refusing(checkNamespace)},
 		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: authorizeSubmission},
 		{Phase: feature.Prepare, On: feature.OpSubmit, Run: applyClusterDefaults},
+		{Phase: feature.Prepare, On: feature.OpSubmit | feature.OpRevert, Run: keepDeferral},
 		{Phase: feature.Validate, On: feature.OpSubmit | feature.OpRevert, Run: feature.Refusing(checkResourceRefs)},
 		{Phase: feature.Validate, On: feature.OpSubmit, Run: func(ctx context.Context, s *feature.Submission) error { return checkClaim(ctx, s.View, s.Job) }},
 		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpInject, Run: feature.Refusing(checkDrivers)},
@@ -29,6 +30,7 @@ func coreAdmission() []feature.Step {
 		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert, Run: confineNetworks},
 		{Phase: feature.Limit, On: feature.OpInject, Run: func(_ context.Context, s *feature.Submission) error { return securitykind.CheckInjection(s.Job) }},
 		{Phase: feature.Limit, On: feature.OpAny, Run: feature.Changing(applyLimits)},
+		{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: limitBatchJob},
 		{Phase: feature.Finish, On: feature.OpSubmit, Run: keepUnchangedRun},
 	}
 }

@@ -60,9 +60,13 @@ func (a *API) require(r berthv1.Requirement) error {
 // LeaderLoops returns the loops that the leader runs in each term, by name.
 func (a *API) LeaderLoops() map[string]func(context.Context) { return a.features.Loops() }
 
-// AdmitScheduledRun applies image policies to the child job of a scheduled time.
+// AdmitScheduledRun applies the limits of batch jobs and image policies to the child job of a scheduled time.
 func (a *API) AdmitScheduledRun(ctx context.Context, child *berthv1.Job) (*berthv1.Job, error) {
-	return a.features.Image.AdmitScheduledRun(ctx, child)
+	s := &feature.Submission{Op: feature.OpLaunch, View: a.store.View(), Job: child}
+	if err := limitBatchJob(ctx, s); err != nil {
+		return nil, err
+	}
+	return a.features.Image.AdmitScheduledRun(ctx, s.Job)
 }
 
 // AdmitRevert applies limits and image policies to the job version of an automatic revert. It never blocks, and

@@ -35,6 +35,8 @@ type askSet struct {
 	preferred string
 	// overQuota is set if only the namespace's quota blocks the remaining instances.
 	overQuota bool
+	// capped is set if the caps of the job's user block the remaining instances.
+	capped bool
 	// unaddressed is set if the instances wait for addresses, so that no node change helps.
 	unaddressed bool
 }

@@ -215,6 +215,7 @@ func (l *Loop) rollBack(id rows.ID) {
 		delete(l.pending, id)
 		l.fleet.ChangeAlloc(p.alloc(), nil)
 		l.quotas.users.Release(p.job.inQueue(), p.assignment)
+		l.refundUser(p.job, p.assignment)
 		l.markNodeFreed(p.node)
 		l.markQuotaFreed(p.job.namespace)
 	}

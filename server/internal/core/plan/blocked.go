@@ -49,7 +49,9 @@ func (l *Loop) wait(j *job, sets []*askSet, served map[*askSet]int) {
 		if w.FailedAt = l.tick; w.Class.Oldest() == w {
 			w.Class.FailedAt = l.tick
 			w.Class.SetOverQuota(slices.ContainsFunc(sets, func(u *askSet) bool { return u.overQuota }))
+			w.Class.Capped = false
 		}
+		w.Class.Capped = w.Class.Capped || sets[0].capped
 	}
 }
 
@@ -60,7 +62,7 @@ func (l *Loop) enqueueAsks(j *job, sets []*askSet, served map[*askSet]int) (wait
 		l.lastSeq++
 		j.seq, j.queueTime = l.lastSeq, j.work.now
 	}
-	inert := l.paused || slices.ContainsFunc(sets, func(u *askSet) bool { return u.compileErr != nil || u.unaddressed })
+	inert := l.paused || j.deferred || slices.ContainsFunc(sets, func(u *askSet) bool { return u.compileErr != nil || u.unaddressed })
 	var asks []*scheduler.Ask
 	var need scheduler.Use
 	if !inert {
@@ -73,6 +75,7 @@ func (l *Loop) enqueueAsks(j *job, sets []*askSet, served map[*askSet]int) (wait
 			shape.Preempts = served[set] < set.remaining && !set.provisional && !set.group.BestEffort() && l.preempts(spec)
 			shape.Private = len(sets) > 1 || served[set] > 0 || dependsOnJob(spec, set)
 			shape.ID = fmt.Sprint(need, j.maxRunTime, shape.Preempts, " ", shapeID(set, shape.Private))
+			l.addUserNeed(&shape, j, sets)
 		}
 		if set.asks[0].Node != "" {
 			w.Nodes = map[string]bool{}

@@ -27,6 +27,7 @@ func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
 	j.running, j.endless = spec.GetStatus() == berthv1.Job_running, endless(spec)
 	l.quotas.countRunning(j, 1)
 	l.trackUser(j, spec)
+	l.trackCaps(j, spec)
 	if !l.recovery.failures[j.key].covers(spec) {
 		l.recovery.attribute(suspect{job: j}, func() {
 			j.bounded, j.standby = slices.ContainsFunc(spec.GetGroups(), bounded), hasStandby(spec)
@@ -81,6 +82,7 @@ func (l *Loop) applyChanges(now time.Time) {
 	l.publishDemand()
 	l.updateQuotas(now, l.allocsIn)
 	l.updateUsers()
+	l.updateCaps()
 }
 
 // allocsOn yields a node's allocations, including those in flight.
@@ -238,6 +240,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 	}
 	j := l.job(row.Namespace(), row.Job())
 	l.chargeAlloc(j, before, after)
+	l.applyUserUsage(j, before, after)
 	switch {
 	case l.placedHere(before, after):
 		if l.preemptible(j) {

@@ -21,13 +21,15 @@ type claim struct {
 	hold *scheduler.Hold
 	// instances is the number of instances that the hold is for.
 	instances int
+	// usage is what those instances add to the usage of the job's user.
+	usage queuepolicy.UserUsage
 	// fresh is set during the evaluation that created the claim.
 	fresh bool
 }
 
 // claim reserves the capacity that a job's planned preemptions will free.
 func (l *Loop) claim(j *job, rank queuepolicy.Job, asks []*scheduler.Ask, ways []scheduler.Way) {
-	c := &claim{job: j, rank: rank, hold: l.fleet.HoldWays(asks, ways, j.work.now), instances: len(ways), fresh: true}
+	c := &claim{job: j, rank: rank, hold: l.fleet.HoldWays(asks, ways, j.work.now), instances: len(ways), usage: usageOfWays(asks, ways), fresh: true}
 	j.claims = append(j.claims, c)
 	l.claimants[j] = struct{}{}
 	for _, node := range c.hold.Nodes() {
@@ -70,6 +72,9 @@ func (l *Loop) releaseClaims(j *job) {
 	})
 	if len(j.claims) == 0 {
 		delete(l.claimants, j)
+	}
+	if shrunk > 0 && l.caps.ledger != nil {
+		l.markDirty(l.caps.dirty, j.subject.User)
 	}
 }
 

@@ -101,7 +101,10 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 func (l *Loop) advance(j *job, b *batch, slice int) int {
 	w := j.work
 	n := l.proposeChanges(j, b, slice)
-	for n < slice && len(w.asks) > 0 {
+	for !l.deferAsks(j) && n < slice && len(w.asks) > 0 {
+		if l.withholdCapped(j) {
+			continue
+		}
 		set := w.asks[0]
 		l.bindVolumes(j, w.asks[:1])
 		if set.resizes && set.compileErr == nil && !l.paused {
@@ -137,12 +140,12 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 			n += l.placeGang(j, b, w.asks[:1])
 			w.asks = w.asks[1:]
 		case w.rivals.exist() && set.asks[0].Node == "" && !set.replaces:
-			if n += l.placeSome(j, b, set, min(slice-n, l.fairCount(j, set, w.rivals))); set.remaining > 0 {
+			if n += l.placeSome(j, b, set, min(l.placementLimit(j, slice-n), l.fairCount(j, set, w.rivals))); set.remaining > 0 {
 				l.yield(j, set)
 			}
 			w.asks = w.asks[1:]
 		default:
-			n += l.placeSome(j, b, set, slice-n)
+			n += l.placeSome(j, b, set, l.placementLimit(j, slice-n))
 			if set.remaining == 0 {
 				w.asks = w.asks[1:]
 			}

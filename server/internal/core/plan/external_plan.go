@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -183,6 +184,9 @@ func (c *planExecutor) try(positions []int) (fitted []tentative) {
 				x = &berthv1.PlanConflict{Reason: berthv1.PlanConflict_refused, Problem: problem.From(err).Proto()}
 			}
 		}
+		if x == nil {
+			x = c.checkCaps(set, fitted)
+		}
 		if x != nil {
 			c.setConflict(at, x)
 			continue
@@ -195,6 +199,21 @@ func (c *planExecutor) try(positions []int) (fitted []tentative) {
 		fitted = append(fitted, tentative{at: at, set: set, ask: set.asks[i], index: p.GetIndex(), p: placed})
 	}
 	return fitted
+}
+
+// checkCaps returns a conflict if the caps of the job's user allow no instance of a set in addition to fitted.
+func (c *planExecutor) checkCaps(set *askSet, fitted []tentative) *berthv1.PlanConflict {
+	if set.replaces || len(c.l.capsOf(c.j)) == 0 { // a replacement was checked before it was offered
+		return nil
+	}
+	need := queuepolicy.UserNeedOf(set.group)
+	for _, t := range fitted {
+		need = need.Plus(queuepolicy.UserNeedOf(t.set.group), 1)
+	}
+	if obstacle := c.l.capObstacle(c.j, need, len(fitted)+1); obstacle != "" {
+		return conflict(berthv1.PlanConflict_quota, problem.Exhausted, "quota", "%s", obstacle)
+	}
+	return nil
 }
 
 // place places one instance. The built-in scheduler chooses the node and the grant if the plan

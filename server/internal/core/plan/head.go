@@ -60,7 +60,7 @@ func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 	}
 	order := l.order()
 	w := l.blocked.First(order, queue.Search{Before: rank, Pick: func(c *queue.Class) *queue.Waiter {
-		if c.OverQuota() || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || c.Group.BestEffort() || len(l.jobOf(c.Oldest().Job).claims) > 0 {
+		if c.OverQuota() || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || c.Group.BestEffort() || len(l.jobOf(c.Oldest().Job).claims) > 0 || l.capped(c) {
 			return nil
 		}
 		return c.Oldest()

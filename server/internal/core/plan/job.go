@@ -55,7 +55,10 @@ type job struct {
 	// holdsQuota is set if other jobs wait because the namespace's free quota is held for this
 	// job.
 	holdsQuota bool
-	claims     []*claim
+	// deferred is set if the job's asks were last queued because it was held or before its begin time.
+	deferred bool
+	subject  capSubject
+	claims   []*claim
 
 	revert   autoRevert
 	refusals refusals

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -35,7 +36,7 @@ func (l *Loop) preempts(spec *berthv1.Job) bool {
 	return securitykind.AllowsPreemption(limits) && preempts(spec, l.view.SchedulerConfig())
 }
 
-// applyLimitsChange retries the blocked jobs whose limits have changed.
+// applyLimitsChange retries the blocked jobs whose limits or caps may have changed.
 func (l *Loop) applyLimitsChange(c *state.Change, now time.Time) {
 	before, _ := c.Before().(*berthv1.Resource)
 	after, _ := c.Item().(*berthv1.Resource)
@@ -45,10 +46,12 @@ func (l *Loop) applyLimitsChange(c *state.Change, now time.Time) {
 		return
 	case r.GetKind() == securitykind.Limits.Name:
 		namespace = r.GetName()
-	case r.GetKind() != securitykind.DefaultLimits.Name:
+	case r.GetKind() != securitykind.DefaultLimits.Name && r.GetKind() != fleetkind.NodePool.Name:
 		return
 	}
 	clear(l.quotas.limits)
+	clear(l.caps.byScope)
+	l.caps.current = false
 	l.wakeWhere(now, namespace, func(j *job) bool {
 		j.explained = time.Time{} // the old explanation may name a limit
 		return true

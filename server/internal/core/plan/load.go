@@ -22,7 +22,7 @@ func (l *Loop) load(view *state.View) {
 	l.system, l.demand = map[*job]struct{}{}, demand{}
 	past := l.quotas.past
 	l.queueState, l.quotas = newQueueState(), newQuotas()
-	l.quotas.past = past
+	l.quotas.past, l.caps = past, newUserCaps()
 	l.addressState = newAddressState(l.cfg.NewID) // the FSM refuses an address that is still in flight
 	clear(l.explanations.entries)
 	l.drains = drain.NewTracker(func(j drain.Job) bool {
@@ -64,6 +64,7 @@ func (l *Loop) load(view *state.View) {
 	}
 	l.reapplyResizes()
 	l.updateUsers()
+	l.updateCaps()
 	for e := range view.Evaluations("") {
 		l.trackEvaluation(e, now)
 	}

@@ -104,6 +104,7 @@ type Loop struct {
 	demand    demand // device requests of all jobs
 	paused    bool
 	quotas    quotas
+	caps      userCaps
 	// reserveAt is when the next reservation starts or ends.
 	reserveAt time.Time
 
@@ -278,6 +279,7 @@ func (l *Loop) catchUp(now time.Time) {
 	if !l.reserveAt.IsZero() && !now.Before(l.reserveAt) {
 		l.reserve(now)
 	}
+	l.releaseCappedHolds()
 	l.maintainHead(now)
 	l.wake(now)
 	for _, j := range l.timers.due(now) {

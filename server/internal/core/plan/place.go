@@ -187,6 +187,7 @@ func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placemen
 	a.entry.holdAddresses(j.key.namespace, p.Assignment)
 	l.pending[a.id] = a
 	l.quotas.users.Grant(j.key.inQueue(), j.user, a.assignment)
+	l.chargeUser(j, a.assignment)
 	j.work.placed++
 	if ask.Replaces {
 		b.stopReplaced(j, ask)

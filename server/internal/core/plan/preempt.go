@@ -12,6 +12,8 @@ const (
 	checkQuota = "quota"
 	// checkPredecessor marks instances that only wait for their own job's allocations to exit.
 	checkPredecessor = "predecessor"
+	checkDeferred    = "deferred"
+	checkUserLimit   = "user_limit"
 )
 
 // preempts reports whether a job may preempt other jobs.
@@ -67,7 +69,7 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 			trial := scheduler.NewTrial(l.fleet, on, l.occupancy.budget)
 			defer trial.Undo()
 			takeOutWaking(trial, sets)
-			found = findPreemptions(trial, sets, priority, maxPreempting, gang)
+			found = findPreemptions(trial, sets, priority, l.preemptionLimit(j, sets[0].group), gang)
 		})
 		return found
 	}

@@ -98,6 +98,9 @@ func unavailableNodes(view *state.View) string {
 // reason returns why a job waits, and adds its holds to out.
 func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.QueuedJob_Reason, string) {
 	l, j, c := r.l, r.l.jobOf(queued), queued.Waiters[0].Class
+	if reason, detail := l.restraint(j, r.now); detail != "" {
+		return reason, detail
+	}
 	reservation := l.view.Reservation(j.spec.GetReservation())
 	begins := nextBegin(reservation, r.now)
 	switch h := l.head; {

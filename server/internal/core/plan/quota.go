@@ -194,7 +194,7 @@ func (l *Loop) quotaHoldIn(namespace string) quotaHold {
 	}
 	w := l.blocked.First(order, queue.Search{Namespace: namespace, Pick: func(c *queue.Class) *queue.Waiter {
 		w := c.Oldest()
-		if c.Replaces || !l.feasible(c) || len(l.jobOf(w.Job).claims) == 0 && !l.attainable(namespace, c.Unit) {
+		if c.Replaces || l.capped(c) || !l.feasible(c) || len(l.jobOf(w.Job).claims) == 0 && !l.attainable(namespace, c.Unit) {
 			return nil
 		}
 		return w
@@ -283,7 +283,9 @@ func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 	}
 	asks, need := minimalAsks(sets)
 	blocks := h.blocks(l.fleet.Quotas(), l.rank(j, nil), &need) && l.fleet.CanEverFit(asks)
-	h.job.holdsQuota = h.job.holdsQuota || blocks
+	if blocks {
+		l.noteQuotaHeld(h.job)
+	}
 	return h, blocks
 }
 
@@ -320,7 +322,7 @@ func (m *matcher) quotaAllows(w *queue.Waiter) bool {
 	}
 	m.tests++
 	if t.hold.blocks(l.fleet.Quotas(), rank, &c.Unit) {
-		t.hold.job.holdsQuota = true
+		l.noteQuotaHeld(t.hold.job)
 	} else if preempts || l.fleet.Quotas().OverUse(namespace, &c.Unit) == "" {
 		return true
 	}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/fsm"
@@ -124,6 +125,9 @@ func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time
 func (l *Loop) fitsNow(j *job) bool {
 	w, n, size, addresses := j.work, 0, 0, l.addresses.Trial()
 	asks := make([]*scheduler.Ask, len(w.asks))
+	if _, deferred := queuepolicy.Deferral(w.spec, w.now); deferred || len(l.capsOf(j)) > 0 {
+		return false
+	}
 	for i, set := range w.asks {
 		if set.compileErr != nil {
 			return false

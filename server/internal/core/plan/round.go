@@ -147,7 +147,7 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	l.finishEvaluation(j)
 	l.releaseClaims(j)
 	l.updateHead(j, w)
-	if j.holdsQuota && (w.unplaced == 0 || w.placed > 0 || len(w.evals) > 0) {
+	if j.holdsQuota && (w.unplaced == 0 || w.placed > 0 || len(w.evals) > 0 || j.deferred) {
 		j.holdsQuota = false
 		l.markQuotaFreed(j.key.namespace) // the jobs behind it may use the rest
 	}

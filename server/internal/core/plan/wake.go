@@ -17,10 +17,11 @@ import (
 //   - Capacity was freed on a node, or the node changed. The node is offered to the first job in the
 //     queue that passes a test of that node alone.
 //   - Quota was freed or raised. The quota is offered to the namespace's first job that now fits.
+//   - A user's usage dropped. The first job that the user's caps now allow is woken (forUser).
 //   - One of the job's own allocations changed (applyAllocChange), or one in its placement
 //     group (wakePlacementGroups).
 //   - An allocation that the job waits for has exited (wakeClaimants, maintainHead).
-//   - The scheduler's configuration changed.
+//   - The scheduler's configuration, or the limits of the job's namespace or node pool, changed.
 //
 // A node or quota stays dirty until every job that passes the test has been evaluated since the
 // change, so no job is left waiting for capacity that is free.
@@ -49,7 +50,7 @@ func (l *Loop) markDirty(dirty map[string]*change, key string) {
 // be offered to the next one.
 func (l *Loop) finishEvaluation(j *job) {
 	j.evaluations++
-	l.testsLeft = l.testsLeft || len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.yielded) > 0
+	l.testsLeft = l.testsLeft || len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.caps.dirty)+len(l.yielded) > 0
 }
 
 // maxTests limits the fit tests in one pass of the loop.
@@ -61,11 +62,13 @@ func (l *Loop) wake(now time.Time) {
 	if l.blocked.Len() == 0 {
 		clear(l.dirtyNodes)
 		clear(l.dirtyQuotas)
+		clear(l.caps.dirty)
 	}
-	if len(l.dirtyNodes)+len(l.dirtyQuotas) > 0 {
+	if len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.caps.dirty) > 0 {
 		m := &matcher{l: l, now: now, trial: l.occupancy.trial(l.fleet), quotas: map[string]*quotaTest{}}
 		m.offerAll(l.dirtyNodes, m.forNode)
 		m.offerAll(l.dirtyQuotas, m.forQuota)
+		m.offerAll(l.caps.dirty, m.forUser)
 		l.stats.tests.Add(uint64(m.tests))
 	}
 	if len(l.dirtyNodes)+len(l.dirtyQuotas) == 0 {
@@ -136,7 +139,7 @@ func (m *matcher) forNode(node string, since uint64) *queue.Waiter {
 		}
 	}()
 	pick := func(c *queue.Class) *queue.Waiter {
-		if c.FailedAt >= since || !c.Replaces && !queue.Covers(bounds.get(c), &c.Instance) {
+		if c.FailedAt >= since || !c.Replaces && !queue.Covers(bounds.get(c), &c.Instance) || l.capped(c) {
 			return nil
 		}
 		w := c.Untried(since, node)
@@ -182,7 +185,7 @@ func (m *matcher) forQuota(namespace string, since uint64) *queue.Waiter {
 		if !c.OverQuota() && !(c.Preempts && c.FailedAt < l.quotas.reclaimAt && l.feasible(c) && !l.borrows(namespace, c.Oldest().Asks)) {
 			return nil
 		}
-		if w := c.Untried(since, ""); w != nil && m.quotaAllows(w) {
+		if w := c.Untried(since, ""); w != nil && !l.capped(c) && m.quotaAllows(w) {
 			return w
 		}
 		return nil

@@ -12,7 +12,7 @@ import (
 type Order struct {
 	queuepolicy.Policy
 	// Borrows reports whether a job can start only by borrowing quota. The answer for the first
-	// job of a lane applies to the whole lane. It may be nil.
+	// job of a lane that searches can find applies to the whole lane. It may be nil.
 	Borrows func(*Job) bool
 }
 
@@ -30,7 +30,11 @@ func (r rankedLane) rank(j *Job) queuepolicy.Job {
 
 func (o Order) rankLane(ln *lane) rankedLane {
 	j := ln.jobs.items[0]
-	return rankedLane{ln, queuepolicy.Job{Namespace: j.Namespace, User: j.User, Priority: j.Priority, Seq: j.Seq, Borrows: o.Borrows != nil && o.Borrows(j)}}
+	active := j
+	if len(ln.classes.items) > 0 {
+		active = ln.classes.items[0].Oldest().Job
+	}
+	return rankedLane{ln, queuepolicy.Job{Namespace: j.Namespace, User: j.User, Priority: j.Priority, Seq: j.Seq, Borrows: o.Borrows != nil && o.Borrows(active)}}
 }
 
 // Rank returns the rank of a queued job.

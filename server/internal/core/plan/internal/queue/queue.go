@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	"github.com/berthd/berth/scheduler"
 )
 
@@ -64,6 +65,10 @@ type Shape struct {
 	Replaces bool
 	// Private is set if the fit depends on the job's own allocations.
 	Private bool
+	// UserNeed is what Unit adds to the usage of the job's user, in NewInstances instances that replace none.
+	// Both are set only if the user has caps.
+	UserNeed     queuepolicy.UserUsage
+	NewInstances int
 }
 
 // Class groups the waiters of a lane that have the same shape. The caller uses the exported
@@ -78,6 +83,8 @@ type Class struct {
 	// NoHoldUntil and HoldBackoff delay the next attempt to hold capacity.
 	NoHoldUntil time.Time
 	HoldBackoff time.Duration
+	// Capped is set if the caps of the user have blocked the class since its oldest waiter last failed to fit.
+	Capped bool
 
 	waiters   list[*Waiter] // by Seq
 	lane      *lane
