@@ -1,5 +1,5 @@
-// Package queuesim simulates a stream of batch jobs on a GPU cluster, with the servers' placement
-// code and queue policy, and reports utilisation and waiting times. Time is simulated.
+// Package queuesim generates a stream of batch jobs for a GPU cluster, plays it with package
+// simulator, and reports utilisation and waiting times.
 package queuesim
 
 import (
@@ -181,9 +181,6 @@ func newFleet(cfg *Config) (*scheduler.Fleet, error) {
 			Drivers: []*berthv1.DriverInfo{{Name: "exec", Healthy: true}}}); err != nil {
 			return nil, err
 		}
-	}
-	for i := range cfg.Namespaces {
-		f.SetQuota(namespace(i), &berthv1.Quota{}, func(func(*berthv1.Alloc) bool) {}) // counts usage without a limit
 	}
 	return f, nil
 }

@@ -16,15 +16,6 @@ import (
 // Planning a hold visits every allocation, so it is done only when another job is about to
 // overtake the head job (protectQueue). That never happens in a queue of identical jobs.
 
-const (
-	// holdRenewal is the age at which a hold is replanned.
-	holdRenewal = 10 * time.Second
-	// maxHoldAttempts limits the failed attempts to plan a hold during one placement.
-	maxHoldAttempts = 4
-	// After a failed attempt, a class is skipped for a time that doubles between these bounds.
-	minHoldBackoff, maxHoldBackoff = time.Second, 5 * time.Minute
-)
-
 // head is the job at the head of the queue, with the capacity that is held for it.
 type head struct {
 	job  *job
@@ -73,7 +64,7 @@ func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 
 // protectQueue holds capacity for the first eligible job that is ahead of a rank.
 func (l *Loop) protectQueue(rank *queuepolicy.Job, now time.Time) {
-	for range maxHoldAttempts {
+	for range queuepolicy.MaxHoldAttempts {
 		w := l.overtaken(rank, now)
 		if w == nil {
 			return
@@ -119,7 +110,7 @@ func (l *Loop) expectedExits(now time.Time) func(node string) []scheduler.Holder
 }
 
 func backOff(c *queue.Class, now time.Time) {
-	c.HoldBackoff = min(max(2*c.HoldBackoff, minHoldBackoff), maxHoldBackoff)
+	c.HoldBackoff = queuepolicy.HoldBackoff(c.HoldBackoff)
 	c.NoHoldUntil = now.Add(c.HoldBackoff)
 }
 
@@ -168,7 +159,7 @@ func (l *Loop) renewHead(now time.Time) {
 // maintainHead updates the head job's hold after changes to the fleet, and wakes the job when the
 // hold is complete or broken.
 func (l *Loop) maintainHead(now time.Time) {
-	if h := l.head; h != nil && (h.stale || !now.Before(h.planned.Add(holdRenewal))) && h.hold.Valid() {
+	if h := l.head; h != nil && (h.stale || !now.Before(h.planned.Add(queuepolicy.HoldRenewal))) && h.hold.Valid() {
 		l.renewHead(now)
 	}
 	switch h := l.head; {

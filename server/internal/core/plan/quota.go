@@ -246,22 +246,7 @@ func (h quotaHold) contests(ledger *scheduler.Ledger, need *scheduler.Use) bool 
 	if h.job == nil {
 		return false
 	}
-	contested := scheduler.Use{Allocs: h.need.Allocs, DevicesMilli: map[string]uint64{}}
-	if need.MemoryMiB+need.CPUMilli > 0 {
-		contested.CPUMilli, contested.MemoryMiB = h.need.CPUMilli, h.need.MemoryMiB
-	}
-	if need.BestEffortMiB > 0 {
-		contested.BestEffortMilli, contested.BestEffortMiB = h.need.BestEffortMilli, h.need.BestEffortMiB
-	}
-	if need.DiskMiB > 0 {
-		contested.DiskMiB = h.need.DiskMiB
-	}
-	for kind := range need.DevicesMilli {
-		contested.DevicesMilli[kind] = h.need.DevicesMilli[kind]
-	}
-	if h.isHead {
-		contested.Add(*need)
-	}
+	contested := queuepolicy.Contested(h.need, *need, h.isHead)
 	return ledger.OverUse(h.rank.Namespace, &contested) != ""
 }
 

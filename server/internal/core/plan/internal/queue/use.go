@@ -1,22 +1,12 @@
 package queue
 
-import "github.com/berthd/berth/scheduler"
+import (
+	"github.com/berthd/berth/internal/workload/queuepolicy"
+	"github.com/berthd/berth/scheduler"
+)
 
 // Minus returns a minus b, with each amount clamped to zero.
-func Minus(a, b scheduler.Use) scheduler.Use {
-	sub := func(x, y uint64) uint64 { return x - min(x, y) }
-	rest := scheduler.Use{
-		CPUMilli: sub(a.CPUMilli, b.CPUMilli), MemoryMiB: sub(a.MemoryMiB, b.MemoryMiB), DiskMiB: sub(a.DiskMiB, b.DiskMiB),
-		Allocs: sub(a.Allocs, b.Allocs), DevicesMilli: map[string]uint64{},
-		BestEffortMilli: sub(a.BestEffortMilli, b.BestEffortMilli), BestEffortMiB: sub(a.BestEffortMiB, b.BestEffortMiB),
-	}
-	for kind, n := range a.DevicesMilli {
-		if diff := sub(n, b.DevicesMilli[kind]); diff > 0 {
-			rest.DevicesMilli[kind] = diff
-		}
-	}
-	return rest
-}
+func Minus(a, b scheduler.Use) scheduler.Use { return queuepolicy.Minus(a, b) }
 
 // Covers reports whether a has at least the CPU, memory and devices of b.
 func Covers(a, b *scheduler.Use) bool {

@@ -1,0 +1,81 @@
+package simulator
+
+import (
+	"cmp"
+	"container/heap"
+	"time"
+)
+
+// event is the exit of an allocation, or else a call of run.
+type event struct {
+	at    time.Time
+	order uint64
+	exits *allocation
+	run   func()
+}
+
+// events is a heap. Events at the same time keep the order in which they were added.
+type events []event
+
+func (h events) Len() int { return len(h) }
+func (h events) Less(i, j int) bool {
+	return cmp.Or(h[i].at.Compare(h[j].at), cmp.Compare(h[i].order, h[j].order)) < 0
+}
+func (h events) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
+func (h *events) Push(x any)   { *h = append(*h, x.(event)) }
+func (h *events) Pop() any {
+	last := len(*h) - 1
+	e := (*h)[last]
+	(*h)[last], *h = event{}, (*h)[:last]
+	return e
+}
+
+func (s *simulation) add(e event) {
+	s.lastEvent++
+	e.order = s.lastEvent
+	heap.Push(&s.events, e)
+}
+
+// at calls run at a time, or immediately if that time has come.
+func (s *simulation) at(t time.Time, run func()) {
+	if !t.After(s.now) {
+		run()
+		return
+	}
+	s.add(event{at: t, run: run})
+}
+
+// advance moves the clock to the next event, and applies all events of that time.
+func (s *simulation) advance() {
+	s.now = s.events[0].at
+	s.changed()
+	s.chargePast()
+	var due []event
+	var claimants []*entry
+	timedOut := false
+	for len(s.events) > 0 && !s.events[0].at.After(s.now) {
+		e := heap.Pop(&s.events).(event)
+		if a := e.exits; a != nil && a.Deadline.Equal(s.now) && s.byID[a.Alloc.GetId()] != nil {
+			if a.Ending, timedOut = true, true; a.entry.waiting > 0 {
+				claimants = append(claimants, a.entry)
+			}
+		}
+		due = append(due, e)
+	}
+	if timedOut {
+		s.maintainHead() // servers see such an allocation stopping before it exits
+	}
+	for _, e := range due {
+		if e.exits != nil {
+			s.exit(e.exits)
+		} else {
+			e.run()
+		}
+	}
+	// A waiting job has the first claim to the capacity of its own stopping allocations.
+	for _, e := range claimants {
+		if !s.stopped && e.waiting > 0 && s.admits(e) && !s.quotaIsHeld(e) {
+			s.start(e, s.displaces(e))
+		}
+	}
+}
