@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/api"
 	"github.com/berthd/berth/server/internal/core/consensus"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/external"
@@ -18,6 +20,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/schedule"
 	"github.com/berthd/berth/server/internal/fleet/tracing"
+	"github.com/berthd/berth/server/internal/history"
 	"github.com/berthd/berth/server/internal/security/projectpolicy"
 )
 
@@ -26,6 +29,8 @@ import (
 type leader struct {
 	server *Server
 	loop   atomic.Pointer[plan.Loop] // plan loop of the latest term; nil before the first term
+	// forecaster belongs to loop.
+	forecaster atomic.Pointer[plan.Forecaster]
 	// schedulers is the broker for external schedulers; nil on followers.
 	schedulers atomic.Pointer[external.Desk]
 }
@@ -46,6 +51,7 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: broker, Listening: s.dispatch.ListeningSince, Telemetry: s.telemetry,
 		AdmitRevert: s.api.AdmitRevert, Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)
+	l.forecaster.Store(plan.NewForecaster(loop, (&history.RunTimes{Journal: s.history.Journal}).Read))
 	l.schedulers.Store(broker)
 	defer l.schedulers.Store(nil)
 	schedules := schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term))
@@ -137,11 +143,29 @@ func (l *leader) Why(ctx context.Context, namespace, job string) (*berthv1.Evalu
 
 // Queue implements api.QueueReporter.
 func (l *leader) Queue(ctx context.Context) (*berthv1.Queue, error) {
-	loop := l.loop.Load()
-	if loop == nil {
+	forecaster := l.forecaster.Load()
+	if forecaster == nil {
 		return nil, consensus.ErrNotLeader
 	}
-	return loop.Queue(ctx)
+	return forecaster.Queue(ctx)
+}
+
+var _ api.Forecaster = (*leader)(nil)
+
+// StartOf implements api.Forecaster.
+func (l *leader) StartOf(ctx context.Context, job *berthv1.Job, outcomes []*berthv1.GroupOutcome) (expected, by *timestamppb.Timestamp) {
+	if forecaster := l.forecaster.Load(); forecaster != nil {
+		return forecaster.StartOf(ctx, job, outcomes)
+	}
+	return nil, nil
+}
+
+// Sooner implements api.Forecaster.
+func (l *leader) Sooner(ctx context.Context, namespace, job string) []string {
+	if forecaster := l.forecaster.Load(); forecaster != nil {
+		return forecaster.Sooner(ctx, namespace, job)
+	}
+	return nil
 }
 
 // setPastUse is called by a loop of the term, so the plan loop exists.

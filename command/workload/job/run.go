@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
@@ -56,6 +57,7 @@ func printPlan(a *cli.App, job *berthv1.Job, spec string, r *berthv1.PlanJobResp
 	case !r.GetChanges():
 		a.Printf("%s: no changes.\n", job.GetName())
 		follow.PrintWaiting(a, r.GetGroups())
+		printPlannedStart(a, r)
 		return
 	case r.GetSpecRevision() == 0:
 		a.Printf("%s: new job.\n", job.GetName())
@@ -67,6 +69,7 @@ func printPlan(a *cli.App, job *berthv1.Job, spec string, r *berthv1.PlanJobResp
 		a.Printf("%s: %s\n", g.GetGroup(), formatPlanned(g))
 		follow.PrintBlocked(a, g)
 	}
+	printPlannedStart(a, r)
 	for _, line := range r.GetRollout() {
 		a.Printf("rollout %s\n", line)
 	}
@@ -77,6 +80,12 @@ func printPlan(a *cli.App, job *berthv1.Job, spec string, r *berthv1.PlanJobResp
 		spec = " -replace-disks" + spec
 	}
 	a.Suggestf(job.GetNamespace(), "\nTo apply this plan unless the job changes first, run:\n  %s -check-index %d%s\n", problem.Command("berth job run"), r.GetSpecRevision(), spec)
+}
+
+func printPlannedStart(a *cli.App, r *berthv1.PlanJobResponse) {
+	if start := queue.FormatStart(r.GetExpectedStart(), r.GetStartBy(), time.Now()); start != "" {
+		a.Printf("Expected start: %s\n", start)
+	}
 }
 
 // formatPlanned summarizes the plan for a group. If the rollout takes several steps, the outcome

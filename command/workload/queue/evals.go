@@ -99,7 +99,8 @@ func FormatOutcome(g *berthv1.GroupOutcome) string {
 func ExplainCommand(a *cli.App) *cobra.Command {
 	cmd := a.Remote("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
 		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. For a finished evaluation, shows the original result. "+
-			"Each node is counted under the first check that it fails. The five closest nodes are listed, and each remedy has been simulated.",
+			"Each node is counted under the first check that it fails. The five closest nodes are listed, and each remedy has been simulated. "+
+			"For a waiting job, also shows the expected start, and whether a shorter max_run_time or no locality would start it sooner.",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			e, err := findEvaluation(ctx, c, args[0])
 			if err != nil {
@@ -147,6 +148,7 @@ func printExplainResult(ctx context.Context, a *cli.App, c *client.Client, e *be
 	case berthv1.Evaluation_blocked:
 		a.Printf("%s is blocked (evaluated %s).\n", job, evaluatedAt)
 		follow.PrintWaiting(a, e.GetGroups())
+		printStart(ctx, a, c, e)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ func Command(a *cli.App) *cobra.Command {
 	var cmd *cobra.Command
 	cmd = cli.Query(a, "queue", "Show the waiting jobs in order, and each namespace's share",
 		"Jobs are listed in the order in which they are offered free capacity, with the reason why each is waiting. "+
+			"STARTS is the expected start, from the run times of similar jobs, and the start if all jobs run to their max_run_time. Jobs that arrive later can delay both. "+
 			"With a half-life of past use, ORDER names the rule that puts a job behind the previous one, and the shares include past use and users. "+
 			"PAST is the share of the mean past use, and WEIGHTED is SHARE plus PAST, divided by the weight. "+
 			"Positions count all namespaces, and jobs of external schedulers are not listed. "+
@@ -49,14 +50,16 @@ func printQueuedJobs(a *cli.App, q *berthv1.Queue, now time.Time) {
 	cli.Table[*berthv1.QueuedJob]{
 		Columns: []ui.Column{{Title: "#", Right: true}, {Title: "NAMESPACE", Shrink: 9}, {Title: "JOB", Shrink: 12},
 			{Title: "USER", Shrink: 6, Omit: noPastUse}, {Title: "ORDER", Omit: noPastUse},
-			{Title: "PRIORITY", Right: true, Drop: 2}, {Title: "INSTANCES", Right: true, Drop: 3}, {Title: "WAITING", Right: true, Drop: 1}, {Title: "REASON", Shrink: 24}},
+			{Title: "PRIORITY", Right: true, Drop: 2}, {Title: "INSTANCES", Right: true, Drop: 3}, {Title: "WAITING", Right: true, Drop: 1},
+			{Title: "STARTS"}, {Title: "REASON", Shrink: 24}},
 		Row: func(j *berthv1.QueuedJob) []any {
 			instances := fmt.Sprint(j.GetInstances())
 			if j.GetGang() {
 				instances = "gang of " + instances
 			}
 			return []any{j.GetPosition(), j.GetNamespace(), j.GetJob(), formatUser(j.GetUser()), formatEnum(j.GetRule().String()),
-				j.GetPriority(), instances, ui.Age(now.Sub(j.GetQueueTime().AsTime())), formatQueueReason(j, now)}
+				j.GetPriority(), instances, ui.Age(now.Sub(j.GetQueueTime().AsTime())),
+				cmp.Or(FormatStart(j.GetExpectedStart(), j.GetStartBy(), now), "-"), formatQueueReason(j)}
 		},
 	}.Print(a, q.GetJobs())
 	if more := int(q.GetTotal()) - len(q.GetJobs()); more > 0 {
@@ -71,16 +74,13 @@ func formatShare(fraction float64) string { return fmt.Sprintf("%.1f%%", 100*fra
 // maxListedNodes is the maximum number of held nodes listed in one row of the queue.
 const maxListedNodes = 3
 
-func formatQueueReason(j *berthv1.QueuedJob, now time.Time) string {
+func formatQueueReason(j *berthv1.QueuedJob) string {
 	text := j.GetReason().String() + ": " + ui.OneLine(j.GetDetail())
 	if nodes := j.GetHeldNodes(); len(nodes) > 0 {
 		text += "; holds " + strings.Join(nodes[:min(len(nodes), maxListedNodes)], ", ")
 		if len(nodes) > maxListedNodes {
 			text += ", ..."
 		}
-	}
-	if start := j.GetStartBy(); start != nil {
-		text += "; starts within " + ui.Age(max(time.Second, start.AsTime().Sub(now)))
 	}
 	return text
 }

@@ -50,6 +50,8 @@ export function Queue() {
                   Priority: (j) => j.priority,
                   Instances: (j) => `${j.instances}${j.gang ? " (gang)" : ""}`,
                   Since: (j) => time(j.queue_time),
+                  "Expected start": (j) => time(j.expected_start),
+                  "Starts by": (j) => time(j.start_by),
                   Reason: (j) => (
                     <>
                       <Badge status={j.reason} /> {j.detail}

@@ -76,6 +76,7 @@ func (s jobService) plan(ctx context.Context, view *state.View, r registration, 
 	if resp.Groups, err = s.a.planner.DryRun(ctx, planned); err != nil {
 		return nil, err
 	}
+	s.a.addStart(ctx, planned, resp)
 	if resp.Rollout, err = s.a.planner.Rollout(ctx, planned); err != nil {
 		return nil, err
 	}

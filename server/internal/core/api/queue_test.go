@@ -26,6 +26,8 @@ func TestGetQueue(t *testing.T) {
 		"":                        "[] of 0, 0 shares",
 		"?namespace=*":            "[1 2 3] of 3, 2 shares",
 		"?namespace=shop":         "[2 3] of 2, 1 shares",
+		"?namespace=*&job=rival":  "[1] of 1, 2 shares",
+		"?job=rival":              "[] of 0, 0 shares",
 		"?namespace=shop&limit=1": "[2] of 2, 1 shares",
 	} {
 		q := m.call(t, "GET", "/v1/queue"+query, "").want(t, 200)

@@ -14,5 +14,5 @@
 // place), queue (which blocked job goes next), drain (when a drain is complete) and gc (what has
 // expired or is purged).
 //
-// Package server runs the Loop, and uses DryRun and CollectGarbage to serve the API.
+// Package server runs the Loop, and uses DryRun, Forecaster and CollectGarbage to serve the API.
 package plan

@@ -16,10 +16,15 @@ func waitsForResources(r *berthv1.SlurmRecord) bool {
 	return r.GetState() == berthv1.SlurmRecord_pending && r.GetReason() == "Resources"
 }
 
-// addQueue adds the order and the reasons of the scheduler's queue to the jobs that wait in it.
+// waitsInQueue reports whether a record has an expected start.
+func waitsInQueue(r *berthv1.SlurmRecord) bool {
+	return waitsForResources(r) || r.GetState() == berthv1.SlurmRecord_pending && r.GetReason() == "BeginTime"
+}
+
+// addQueue adds the order, the reasons and the start times of the scheduler's queue to the jobs that wait in it.
 func (s *Service) addQueue(ctx context.Context, jobs map[string]*berthv1.SlurmJobStatus) {
 	for _, status := range jobs {
-		if slices.ContainsFunc(status.GetRecords(), waitsForResources) {
+		if slices.ContainsFunc(status.GetRecords(), waitsInQueue) {
 			queue, _ := s.Core.Queue(ctx) // without it, the jobs keep their own priorities
 			applyQueue(jobs, queue)
 			return
@@ -35,6 +40,9 @@ func applyQueue(jobs map[string]*berthv1.SlurmJobStatus, queue *berthv1.Queue) {
 		}
 		status.Priority = uint32(max(topPriority-place, 1))
 		for _, r := range status.GetRecords() {
+			if waitsInQueue(r) {
+				r.ExpectedStart = queued.GetExpectedStart()
+			}
 			if reason := queueReasons[queued.GetReason()]; reason != "" && waitsForResources(r) {
 				r.Reason = reason
 			}

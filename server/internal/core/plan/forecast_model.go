@@ -1,0 +1,129 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/berthd/berth/internal/workload/runtimes"
+	"github.com/berthd/berth/internal/workload/simulator"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// forecastBudget limits one simulation; see simulator.Config.Budget.
+const forecastBudget = 5_000_000
+
+// model is a snapshot in the terms of the simulator.
+type model struct {
+	*snapshot
+	// config has no fleet, and all of its jobs run to their limits.
+	config simulator.Config
+	// specs has an element for each of config.Jobs.
+	specs []*berthv1.Job
+	// index finds a group in config.Jobs. The groups of a job that is one gang share an element.
+	index map[scheduler.GroupKey]int
+	// samples are the run times of finished jobs, and then those of the instances of current ones.
+	samples []runtimes.Sample
+	// preemptor is the highest priority of a waiting job that may preempt.
+	preemptor uint32
+}
+
+// newModel returns the model of a snapshot. planned lists jobs to add in place of their stored versions.
+func newModel(s *snapshot, finished []runtimes.Sample, planned ...plannedJob) *model {
+	m := &model{snapshot: s, index: map[scheduler.GroupKey]int{}, samples: slices.Clip(finished), config: simulator.Config{
+		Now: s.now, Past: s.past, Reservations: slices.Collect(s.view.Reservations()), Namespaces: map[string]simulator.Namespace{}, Budget: forecastBudget,
+	}}
+	for ns := range s.view.Namespaces() {
+		m.config.Namespaces[ns.GetName()] = simulator.Namespace{ID: ns.GetId(), Weight: ns.GetWeight()}
+		m.config.Borrowing = m.config.Borrowing || ns.GetBorrow()
+	}
+	m.config.FairShare = s.view.SchedulerConfig().GetFairShare()
+	m.addWaiting(planned)
+	m.addRunning()
+	if i, ok := m.index[s.headGroup]; ok && s.head != nil && m.specs[i] == s.view.Job(s.headGroup.Namespace, s.headGroup.Job) {
+		m.config.Head = new(*s.head)
+		m.config.Head.Job = i
+	}
+	return m
+}
+
+func keyOf(spec *berthv1.Job) jobKey { return jobKey{spec.GetNamespace(), spec.GetName()} }
+
+// userOf returns the ID of the user that a job is charged to.
+func (m *model) userOf(spec *berthv1.Job) string {
+	if spec.ChargedUser() == nil && spec.GetParent() != "" {
+		return m.view.Job(spec.GetNamespace(), spec.GetParent()).GetCreatedBy().GetId()
+	}
+	return spec.ChargedUser().GetId()
+}
+
+func (m *model) kindOf(spec *berthv1.Job) runtimes.Kind {
+	return runtimes.KindOf(spec, m.view.NamespaceID(spec.GetNamespace()), m.userOf(spec))
+}
+
+// estimated returns the configuration with run times from the history.
+func (m *model) estimated() simulator.Config {
+	cfg, estimator := m.config, runtimes.New(m.samples)
+	cfg.Jobs, cfg.Running = slices.Clone(cfg.Jobs), slices.Clone(cfg.Running)
+	kinds := make([]runtimes.Kind, len(cfg.Jobs))
+	for i := range cfg.Jobs {
+		if j := &cfg.Jobs[i]; !j.Endless {
+			kinds[i] = m.kindOf(m.specs[i])
+			j.RunTime = estimator.Estimate(kinds[i], 0)
+		}
+	}
+	for i := range cfg.Running {
+		r := &cfg.Running[i]
+		if r.Ending || r.Endless {
+			continue
+		}
+		began := m.now // in flight
+		if r.Alloc.GetCreateTime() != nil {
+			began = r.Alloc.GetCreateTime().AsTime()
+		}
+		if runTime := estimator.Estimate(kinds[r.Job], m.now.Sub(began)); runTime > 0 {
+			r.Exit = began.Add(runTime)
+		}
+	}
+	return cfg
+}
+
+// forecast returns the start times of one waiting job, or of all if only is nil.
+func (m *model) forecast(ctx context.Context, only *jobKey) map[jobKey]startTimes {
+	expected, latest := m.play(ctx, m.estimated(), only, true), m.play(ctx, m.config, only, false)
+	all := map[jobKey]startTimes{}
+	for _, spec := range m.specs {
+		key := keyOf(spec)
+		if t := cmp.Or(expected[key].Time, latest[key].Time); !t.IsZero() {
+			all[key] = startTimes{specRevision: spec.GetSpecRevision(), expected: t, by: latest[key].Time}
+		}
+	}
+	return all
+}
+
+// play returns the first start of one waiting job, or of all if only is nil. It stops at the first
+// rough start, unless rough is set.
+func (m *model) play(ctx context.Context, cfg simulator.Config, only *jobKey, rough bool) map[jobKey]simulator.Start {
+	starts, wanted := map[jobKey]simulator.Start{}, map[jobKey]bool{}
+	for i, spec := range m.specs {
+		if key := keyOf(spec); cfg.Jobs[i].Count > 0 && (only == nil || key == *only) {
+			wanted[key] = true
+		}
+	}
+	if len(wanted) == 0 {
+		return nil
+	}
+	cfg.Fleet = m.fleet()
+	_ = simulator.Run(ctx, cfg, func(s simulator.Start) bool { // the starts until a cancellation are valid
+		if s.Rough && !rough {
+			return false
+		}
+		if key := keyOf(m.specs[s.Job]); wanted[key] {
+			delete(wanted, key)
+			starts[key] = s
+		}
+		return len(wanted) > 0
+	})
+	return starts
+}
