@@ -333,7 +333,7 @@ type TopologyNode struct {
 	Pool  string                 `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
 	// The place that the scheduler uses.
 	Place *NodePlace `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
-	// New work can be placed on the node.
+	// The node is ready and eligible. Taints and reservations may still keep a job off it.
 	Available bool `protobuf:"varint,5,opt,name=available,proto3" json:"available,omitempty"`
 	// The node has no allocations.
 	Idle bool   `protobuf:"varint,6,opt,name=idle,proto3" json:"idle,omitempty"`

@@ -218,7 +218,7 @@ type DeviceAsk struct {
 	// Require RDMA support.
 	Rdma bool `protobuf:"varint,9,opt,name=rdma,proto3" json:"rdma,omitempty"`
 	// Constraints on each device. They can test vendor, model, driver, iommu, pci.vendor, pci.device,
-	// pci.switch, uuid, driver.version, compute_capability, nvswitch, nvswitch.gpus, parent, pf, pf.address,
+	// pci.switch, uuid, driver.version, compute_capability, clique, nvswitch, nvswitch.gpus, parent, pf, pf.address,
 	// vlan and resource.
 	Constraints []*Constraint `protobuf:"bytes,10,rep,name=constraints,proto3" json:"constraints,omitempty"`
 	// Kind of another device of the task that each device must be close to. For example, near =

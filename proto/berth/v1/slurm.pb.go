@@ -270,7 +270,7 @@ type SlurmOptions struct {
 	LoginEnvironment bool `protobuf:"varint,49,opt,name=login_environment,json=loginEnvironment,proto3" json:"login_environment,omitempty"`
 	// Mounts of the container, as SOURCE:TARGET or SOURCE:TARGET:ro. Each source is in a shared directory.
 	ContainerMounts []string `protobuf:"bytes,50,rep,name=container_mounts,json=containerMounts,proto3" json:"container_mounts,omitempty"`
-	// Generic resources other than GPUs on each node, by name.
+	// Generic resources other than GPUs on each node: by the site's names in a request, and by kind of device once stored.
 	Gres          map[string]uint32 `protobuf:"bytes,51,rep,name=gres,proto3" json:"gres,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -667,7 +667,7 @@ func (x *SlurmOptions) GetGres() map[string]uint32 {
 type SlurmDependency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// As Dependency.condition.
+	// As Dependency.condition, or "corresponding" for aftercorr.
 	Condition     string `protobuf:"bytes,2,opt,name=condition,proto3" json:"condition,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -72,8 +72,7 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 func specIn(ctx context.Context, view *state.View, part *berthv1.SlurmJob, namespace, pool string) *berthv1.Job {
 	job := spec(part, namespace, pool)
 	useHostNetwork(job, rpc.LimitsOf(ctx, view, namespace))
-	// No group has all of the job's nodes. The locality of one applies to the whole gang.
-	job.Groups[0].Locality = locality(part.GetOptions(), func() bool { return hasNVLink(view, pool) })
+	job.Locality = locality(part.GetOptions(), func() bool { return hasNVLink(view, pool) })
 	return job
 }
 
