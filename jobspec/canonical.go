@@ -30,6 +30,8 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.Group.scaling":          true, // no scaling bounds
 	"berth.v1.Group.disruption":       true, // preemption may stop all instances, and a drain a quarter at a time
 	"berth.v1.Group.checkpoint":       true, // tasks get only kill_signal
+	"berth.v1.Group.locality":         true, // a gang gets the smallest subtree that has room
+	"berth.v1.Job.locality":           true, // as for a group
 	"berth.v1.Group.backup":           true, // backups go to the node's places, on demand
 	"berth.v1.Task.lifecycle":         true, // the task is a main task
 	"berth.v1.TenantNetwork.physical": true, // an overlay

@@ -27,7 +27,7 @@ func (c *checker) training(job *berthv1.Job) {
 	if job.GetGangRestart() && !job.GetGang() {
 		c.add("gang_restart", "set gang = true next to it", "gang_restart needs a gang")
 	}
-	c.locality(job, job.GetLocality(), job.GetGang(), job.GetGroups(), "locality")
+	c.gangLocality(job, job.GetLocality(), job.GetGang(), job.GetGroups(), "locality")
 	if name := job.GetResultGroup(); name != "" {
 		switch g := job.GroupNamed(name); {
 		case job.GetType() != berthv1.Job_batch:
@@ -53,8 +53,8 @@ func (c *checker) training(job *berthv1.Job) {
 	}
 }
 
-// locality checks the requirement, which may be nil, of the gang that consists of some groups.
-func (c *checker) locality(job *berthv1.Job, l *berthv1.Locality, gang bool, groups []*berthv1.Group, path string) {
+// gangLocality checks the requirement, which may be nil, of the gang that consists of some groups.
+func (c *checker) gangLocality(job *berthv1.Job, l *berthv1.Locality, gang bool, groups []*berthv1.Group, path string) {
 	var size uint32
 	for _, g := range groups {
 		size += groupCount(g)
@@ -101,7 +101,7 @@ func (c *checker) groupTraining(job *berthv1.Job, g *berthv1.Group, path string)
 	if g.GetLocality() != nil && job.GetGang() {
 		c.add(path+".locality", "move it next to the job's gang = true", "the whole job is one gang, so a group cannot have a locality")
 	} else {
-		c.locality(job, g.GetLocality(), g.GetGang(), []*berthv1.Group{g}, path+".locality")
+		c.gangLocality(job, g.GetLocality(), g.GetGang(), []*berthv1.Group{g}, path+".locality")
 	}
 	c.checkpoint(job, g, path+".checkpoint")
 	c.backup(g, path+".backup")

@@ -18,7 +18,7 @@ func (s *gangSearch) byThreshold(asks []*Ask) *gangPlan {
 	t.evict(own)
 	holders := s.holders(asks, func(h *Holder) bool { return t.mayPreempt(&s.policy, h) })
 	slices.SortFunc(holders, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.cost(), b.cost()), youngestFirst(&a, &b)) })
-	budget := t.newBudget(&s.policy)
+	budget := t.newBudget(&s.policy, t.scarceFor(asks))
 	units := slices.DeleteFunc(t.unitsOf(holders), func(u victimUnit) bool { return !budget.charge(u) })
 	marks := []int{len(t.steps)} // the trial's length after each eviction
 	evictFirst := func(n int) {

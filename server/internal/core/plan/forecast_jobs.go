@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/workload/runtimes"
 	"github.com/berthd/berth/internal/workload/simulator"
@@ -119,8 +116,8 @@ func (m *model) add(spec *berthv1.Job, w waitingAsks) int {
 	if w.private {
 		j.Shape = ""
 	}
-	if wait := localityWait(spec, w.asks); wait > 0 && w.count > 0 {
-		j.Relaxed, j.RelaxAt = m.withoutLocality(spec, w.asks), w.since.Add(wait)
+	if len(w.asks) > 0 && w.asks[0].Group.LocalityWait() > 0 && w.count > 0 {
+		j.Relaxed, j.RelaxAt = withoutLocality(spec, w.asks), w.since.Add(w.asks[0].Group.LocalityWait())
 	}
 	if j.Preempts && w.count > 0 {
 		m.preemptor = max(m.preemptor, j.Priority)
@@ -129,29 +126,13 @@ func (m *model) add(spec *berthv1.Job, w waitingAsks) int {
 	return i
 }
 
-// localityWait returns the longest time that the groups of some asks wait for their locality.
-func localityWait(spec *berthv1.Job, asks []*scheduler.Ask) (wait time.Duration) {
-	for _, ask := range asks {
-		wait = max(wait, spec.GroupNamed(ask.Group.Key.Group).GetLocality().GetWait().AsDuration())
-	}
-	return wait
-}
-
 // withoutLocality returns a copy of a job's asks that requires no locality, or nil if they have none.
-func (m *model) withoutLocality(spec *berthv1.Job, asks []*scheduler.Ask) (relaxed []*scheduler.Ask) {
-	if !slices.ContainsFunc(asks, func(a *scheduler.Ask) bool { return spec.GroupNamed(a.Group.Key.Group).GetLocality() != nil }) {
-		return nil
-	}
-	spec = proto.CloneOf(spec)
-	for _, g := range spec.GetGroups() {
-		g.Locality = nil
-	}
+func withoutLocality(spec *berthv1.Job, asks []*scheduler.Ask) (relaxed []*scheduler.Ask) {
 	for _, ask := range asks {
-		group, err := compileGroup(m.view, spec, spec.GroupNamed(ask.Group.Key.Group), ask.Group.Gang)
-		if err != nil {
+		if spec.LocalityOf(spec.GroupNamed(ask.Group.Key.Group)) == nil {
 			return nil
 		}
-		relaxed = append(relaxed, &scheduler.Ask{Group: group, Count: ask.Count, Penalised: ask.Penalised, Silent: true})
+		relaxed = append(relaxed, &scheduler.Ask{Group: ask.Group.Relaxed(), Count: ask.Count, Penalised: ask.Penalised, Silent: true})
 	}
 	return relaxed
 }

@@ -114,7 +114,7 @@ func (m *model) play(ctx context.Context, cfg simulator.Config, only *jobKey, ro
 	if len(wanted) == 0 {
 		return nil
 	}
-	cfg.Fleet = m.fleet()
+	cfg.Fleet, cfg.Gate = m.fleet(), m.gate(cfg.Jobs)
 	_ = simulator.Run(ctx, cfg, func(s simulator.Start) bool { // the starts until a cancellation are valid
 		if s.Rough && !rough {
 			return false

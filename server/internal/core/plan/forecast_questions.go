@@ -85,7 +85,7 @@ func (q *whatIf) withChange(ctx context.Context, change func(cfg *simulator.Conf
 
 func (q *whatIf) dropLocality(cfg *simulator.Config, i int) bool {
 	j := &cfg.Jobs[i]
-	relaxed := q.withoutLocality(q.specs[i], j.Asks)
+	relaxed := withoutLocality(q.specs[i], j.Asks)
 	if relaxed == nil {
 		return false
 	}

@@ -32,13 +32,18 @@ type capSubject struct {
 	scope batchlimit.Scope
 }
 
-// trackCaps records how a job counts against the caps. It follows trackUser.
-func (l *Loop) trackCaps(j *job, spec *berthv1.Job) {
+// subjectOf returns how a job that is charged to a user, who may be nil, counts against the caps.
+func subjectOf(spec *berthv1.Job, user *berthv1.Author) capSubject {
 	scope := batchlimit.ScopeOf(spec)
-	j.subject = capSubject{scope: scope, Charge: queue.Charge{
-		User: batchlimit.UserOf(spec, j.user), Namespace: scope.Namespace, Pool: scope.Pool,
+	return capSubject{scope: scope, Charge: queue.Charge{
+		User: batchlimit.UserOf(spec, user), Namespace: scope.Namespace, Pool: scope.Pool,
 		Counts: batchlimit.Applies(spec), PerInstance: batchlimit.CountsInstances(spec),
 	}}
+}
+
+// trackCaps records how a job counts against the caps. It follows trackUser.
+func (l *Loop) trackCaps(j *job, spec *berthv1.Job) {
+	j.subject = subjectOf(spec, j.user)
 	if l.caps.ledger == nil {
 		return
 	}
