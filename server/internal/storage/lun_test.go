@@ -187,8 +187,6 @@ func TestVMSnapshotWithoutFreeLUN(t *testing.T) {
 				})
 				s.agent = func(o *berthv1.StreamOrder) *berthv1.StreamFrame {
 					switch {
-					case o.GetListSnapshots() != nil:
-						return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshots{Snapshots: &berthv1.ListAllocSnapshotsResponse{}}}
 					case o.GetSnapshot() != nil:
 						return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshot{Snapshot: &berthv1.AllocSnapshot{Name: o.GetSnapshot().GetName()}}}
 					case o.GetVolume().GetAction() == berthv1.VolumeOrder_snapshot_vm:

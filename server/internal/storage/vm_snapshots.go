@@ -163,11 +163,7 @@ func (a *Service) reserveOwnSnapshot(ctx context.Context, vm *volumerules.VM, me
 	if len(vm.OwnDisks()) == 0 {
 		return func() {}, nil
 	}
-	existing, err := a.ownSnapshots(ctx, vm, vm.Task.GetName())
-	if err != nil {
-		return nil, err
-	}
-	return func() {}, volumerules.CheckEphemeralSnapshot(a.Store.View(), vm, existing, memoryMiB)
+	return func() {}, volumerules.CheckUnmeasuredSnapshot(a.Store.View(), vm)
 }
 
 // checkUnshared refuses a VM whose volume another workload uses, because a revert could not overwrite that volume.

@@ -5,8 +5,8 @@ import (
 	"iter"
 	"strconv"
 
-	"github.com/berthd/berth/internal/lib/bytesize"
 	"github.com/berthd/berth/internal/storage/storagekind"
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -74,17 +74,14 @@ func checkOwnSnapshot(s State, stored, next *berthv1.Volume) error {
 	return cmp.Or(checkQuota(s, next.GetNamespace(), more), checkShare(s, next.GetNamespace(), PoolNamed(s, next.GetState().GetPool()), more))
 }
 
-// CheckEphemeralSnapshot returns an error unless the free quota could hold all snapshots of a VM whose disks are in no
-// volume, and a new one. Nothing measures such disks, so each snapshot is assumed to keep them whole.
-func CheckEphemeralSnapshot(s State, vm *VM, existing []*berthv1.AllocSnapshot, memoryMiB uint64) error {
-	job, mib := s.Job(vm.Alloc.GetNamespace(), vm.Alloc.GetJob()), memoryMiB
-	for _, d := range vmDisks(vm.Group) {
-		if d.Task == vm.Task.GetName() {
-			mib += uint64(len(existing)+1) * diskSize(s, job, vm.Group, d)
-		}
+// CheckUnmeasuredSnapshot returns an error unless a VM whose own disks are in no volume may have a snapshot in them.
+// Nothing measures ephemeral disks, so their snapshots could not count against a quota.
+func CheckUnmeasuredSnapshot(s State, vm *VM) error {
+	ns := s.Namespace(vm.Alloc.GetNamespace())
+	limited := ns.EffectiveQuota().GetStorageMib() > 0 || ns.GetDefaultQuota() != nil
+	if limited && s.FeatureLevel() >= JobDiskLevel && !s.Job(ns.GetName(), vm.Alloc.GetJob()).KeepsDisks(vm.Alloc.GetGroup()) {
+		return problem.New(problem.Denied, "alloc_id", "the VM's disks are ephemeral, so a snapshot could not count against the storage quota of namespace %q", ns.GetName()).
+			WithRemedy("run the VM as a service without %s, or keep its disks in volumes", problem.Attribute("ephemeral", true))
 	}
-	for _, snapshot := range existing {
-		mib += bytesize.CeilMiB(snapshot.GetBytes())
-	}
-	return checkQuota(s, vm.Alloc.GetNamespace(), mib)
+	return checkQuota(s, vm.Alloc.GetNamespace(), 1) // an agent of feature level 4 has the disks
 }

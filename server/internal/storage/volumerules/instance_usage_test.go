@@ -61,14 +61,16 @@ func TestDisksOnSharedStorageCount(t *testing.T) {
 	}
 }
 
-func TestSnapshotsOfAnEphemeralVMMustFit(t *testing.T) {
-	job := vmJob(t, "db", "", "ephemeral = true", blank("30MiB"))
-	g := job.GetGroups()[0]
-	vm := &VM{Alloc: &berthv1.Alloc{Namespace: "small", Job: "db"}, Group: g, Task: g.GetTasks()[0]}
-	one := []*berthv1.AllocSnapshot{{Bytes: 5 << 20}}
-	for memoryMiB, refused := range map[uint64]bool{5: false, 6: true} {
-		if err := CheckEphemeralSnapshot(world(job), vm, one, memoryMiB); (err != nil) != refused {
-			t.Errorf("with %d MiB of memory: got %v", memoryMiB, err)
+func TestEphemeralVMHasNoSnapshotsUnderAQuota(t *testing.T) {
+	for _, c := range []struct {
+		namespace, group string
+		refused          bool
+	}{{"small", "ephemeral = true", true}, {"small", "", false}, {"default", "ephemeral = true", false}} {
+		job := vmJob(t, "db", "", c.group, blank("30MiB"))
+		job.Namespace = c.namespace
+		vm := &VM{Alloc: &berthv1.Alloc{Namespace: c.namespace, Job: "db", Group: job.GetGroups()[0].GetName()}}
+		if err := CheckUnmeasuredSnapshot(world(job), vm); (err != nil) != c.refused {
+			t.Errorf("%+v: got %v", c, err)
 		}
 	}
 }

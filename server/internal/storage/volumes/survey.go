@@ -144,8 +144,10 @@ func (m *Manager) ReserveOwnSnapshot(ctx context.Context, v *berthv1.Volume, mem
 		return nil, problem.From(err)
 	}
 	mib := max(survey.GetSnapshotMib()+memoryMiB, 1)
-	m.copying.Store(v.GetState().GetId(), true)
-	if err := m.set(ctx, v, func(next *berthv1.Volume) { next.State.CopyMib += mib }); err != nil {
+	if _, taken := m.copying.LoadOrStore(v.GetState().GetId(), true); taken {
+		return nil, problem.New(problem.Conflict, "name", "another snapshot of %s is in progress", volumerules.AsRetained(v).Instance()).WithRemedy("try again when it has finished")
+	}
+	if err := m.set(ctx, v, func(next *berthv1.Volume) { next.State.CopyMib = mib }); err != nil {
 		m.copying.Delete(v.GetState().GetId())
 		return nil, noSpaceFor("a snapshot", v, err)
 	}
