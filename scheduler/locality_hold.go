@@ -8,18 +8,18 @@ import (
 )
 
 // A gang that has to wait would start on whichever nodes become free first, which are usually scattered. Its hold is
-// therefore steered into one domain, if time limits guarantee that this delays the gang by only a part of its own
+// therefore steered into one domain, if time limits guarantee that this delays the gang by at most half of its own
 // limit. While that hold is valid, the gang starts nowhere else unless it is as close there.
 
-// steeringDivisor divides a gang's max_run_time to give the longest delay.
-const steeringDivisor = 2
+// maxSteeringDelay caps the delay, because a limit of days is often only a pool's default.
+const maxSteeringDelay = time.Hour
 
 // steer returns a hold within the smallest kind of domain that could ever hold the gang, or else the earliest hold.
 func (f *Fleet) steer(earliest *Hold, plan func([]*Ask) *Hold) *Hold {
 	if earliest == nil || earliest.Start().IsZero() || f.requiredLocality(earliest.asks) != nil || !f.prefersLocality(earliest.asks) {
 		return earliest
 	}
-	tolerance := earliest.asks[0].Group.job.GetMaxRunTime().AsDuration() / steeringDivisor
+	tolerance := min(earliest.asks[0].Group.job.GetMaxRunTime().AsDuration()/2, maxSteeringDelay)
 	for level := 0; level < subtree.Levels && tolerance > 0; level++ {
 		rule := &locality{Rule: subtree.Rule{Level: level, MaxDomains: 1}, preferred: true}
 		asks := withRule(earliest.asks, rule)
