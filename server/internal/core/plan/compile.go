@@ -26,7 +26,7 @@ func (l *Loop) relaxLocality(j *job, now time.Time, compile func(*reconcile.Ask)
 			return g, err
 		}
 		since := now
-		if j.seq != 0 {
+		if j.seq != 0 && !j.deferred {
 			since = j.queueTime
 		}
 		if end := since.Add(g.LocalityWait()); now.Before(end) {

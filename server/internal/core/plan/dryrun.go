@@ -52,6 +52,12 @@ func (l *Loop) copyHolds(d *dryRun, sets []*askSet, caller *berthv1.Author, now 
 	if h := l.quotaHoldIn(key.namespace); h.job != existing && h.precedes(d.rank) {
 		d.quota = h
 	}
+	j.subject = subjectOf(d.spec, j.user)
+	if !d.spec.GetGang() || slices.ContainsFunc(sets, func(set *askSet) bool { return set.compileErr != nil }) {
+		sets = sets[:1]
+	}
+	need, instances := userNeed(sets)
+	d.capped = l.capObstacle(j, need, instances)
 }
 
 // simulate evaluates a job on a private fleet. complete adds to the reconciler's input. If prepare is
@@ -215,11 +221,19 @@ type dryRun struct {
 	quota quotaHold
 	// rank is this job's position in the queue.
 	rank queuepolicy.Job
+	// capped names the cap that keeps the job's user from starting it, or is "".
+	capped string
 }
 
 // place places asks, all or none if atomic is set. A replacement may use its predecessor's
 // resources. For the remainder, place finds preemption victims.
 func (d *dryRun) place(sets []*askSet, atomic bool) {
+	if d.capped != "" {
+		for _, set := range sets {
+			d.outcomes[set.name()].Explanation = explainCap(d.capped)
+		}
+		return
+	}
 	if first, need := minimalAsks(sets); !sets[0].replaces && d.quota.contests(d.fleet.Quotas(), &need) && d.fleet.CanEverFit(first) {
 		for _, set := range sets {
 			d.outcomes[set.name()].Explanation = d.quota.explanation()

@@ -111,7 +111,7 @@ func (m *model) add(spec *berthv1.Job, w waitingAsks) int {
 		m.index[ask.Group.Key] = i
 		j.Shape += fmt.Sprint(ask.Count, ask.Penalised, shapeID(&askSet{group: ask.Group}, w.private))
 		j.Partition = fmt.Sprint(spec.GetNodePool(), "/", spec.GetReservation(), slices.Sorted(maps.Keys(ask.Group.LeastUse().DevicesMilli)))
-		j.Preempts = preempts(spec, m.view.SchedulerConfig()) && !ask.Group.BestEffort()
+		j.Preempts = m.limits.preempts(m.view, spec) && !ask.Group.BestEffort()
 	}
 	if w.private {
 		j.Shape = ""

@@ -27,11 +27,12 @@ type model struct {
 	samples []runtimes.Sample
 	// preemptor is the highest priority of a waiting job that may preempt.
 	preemptor uint32
+	limits    limitsCache
 }
 
 // newModel returns the model of a snapshot. planned lists jobs to add in place of their stored versions.
 func newModel(s *snapshot, finished []runtimes.Sample, planned ...plannedJob) *model {
-	m := &model{snapshot: s, index: map[scheduler.GroupKey]int{}, samples: slices.Clip(finished), config: simulator.Config{
+	m := &model{snapshot: s, limits: limitsCache{}, index: map[scheduler.GroupKey]int{}, samples: slices.Clip(finished), config: simulator.Config{
 		Now: s.now, Past: s.past, Reservations: slices.Collect(s.view.Reservations()), Namespaces: map[string]simulator.Namespace{}, Budget: forecastBudget,
 	}}
 	for ns := range s.view.Namespaces() {
@@ -95,8 +96,12 @@ func (m *model) forecast(ctx context.Context, only *jobKey) map[jobKey]startTime
 	all := map[jobKey]startTimes{}
 	for _, spec := range m.specs {
 		key := keyOf(spec)
-		if t := cmp.Or(expected[key].Time, latest[key].Time); !t.IsZero() {
-			all[key] = startTimes{specRevision: spec.GetSpecRevision(), expected: t, by: latest[key].Time}
+		t, by := cmp.Or(expected[key].Time, latest[key].Time), latest[key].Time
+		if !by.IsZero() && by.Before(t) { // earlier exits can close a gap for backfill
+			by = t
+		}
+		if !t.IsZero() {
+			all[key] = startTimes{specRevision: spec.GetSpecRevision(), expected: t, by: by}
 		}
 	}
 	return all

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/internal/workload/runtimes"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -160,5 +161,31 @@ func TestAllowanceLimitsTheWork(t *testing.T) {
 		if want := time.Hour / restFactor; worked < want-2*time.Second || worked > want+2*time.Second {
 			t.Errorf("worked for %s of an hour, want %s", worked, want)
 		}
+	})
+}
+
+func TestForecastAndPlanKnowTheCapsOfUsers(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.useNewestLevel()
+		c.node("n1", 4000, 4000)
+		c.capPool(&berthv1.NodePoolPolicy{MaxUserJobs: 1})
+		for _, name := range []string{"a", "b", "c"} {
+			c.submitBatch(name, 1, 1000, time.Hour)
+		}
+		c.wantStarts(c.forecaster(new([]runtimes.Sample)), "b:60/60 c:120/120")
+		if groups, err := c.loop.DryRun(t.Context(), newJob("d", 1, 1000, asBatch)); err != nil || groups[0].GetPlaced() > 0 {
+			t.Errorf("the plan is %v, %v", groups, err)
+		}
+	})
+}
+
+func TestForecastPreemptsOnlyWhereLimitsAllowIt(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.useNewestLevel()
+		c.node("n1", 4000, 4000)
+		c.setPolicy(securitykind.Limits.Ref("", "default"), &berthv1.Limits{Preempt: new(false)})
+		c.submitBatch("low", 1, 4000, time.Hour, priority(10))
+		c.submitBatch("high", 1, 4000, time.Hour, priority(90))
+		c.wantStarts(c.forecaster(new([]runtimes.Sample)), "high:60/60")
 	})
 }

@@ -26,14 +26,16 @@ type limitsKey struct {
 type limitsCache map[limitsKey]*berthv1.Limits
 
 // preempts reports whether a job's spec, its limits and the scheduler's configuration allow preemption.
-func (l *Loop) preempts(spec *berthv1.Job) bool {
+func (l *Loop) preempts(spec *berthv1.Job) bool { return l.quotas.limits.preempts(l.view, spec) }
+
+func (c limitsCache) preempts(view *state.View, spec *berthv1.Job) bool {
 	key := limitsKey{spec.GetNamespace(), spec.GetByTenant()}
-	limits, ok := l.quotas.limits[key]
+	limits, ok := c[key]
 	if !ok {
-		limits = securitykind.LimitsFor(l.view.Resource, key.namespace, key.tenant)
-		l.quotas.limits[key] = limits
+		limits = securitykind.LimitsFor(view.Resource, key.namespace, key.tenant)
+		c[key] = limits
 	}
-	return securitykind.AllowsPreemption(limits) && preempts(spec, l.view.SchedulerConfig())
+	return securitykind.AllowsPreemption(limits) && preempts(spec, view.SchedulerConfig())
 }
 
 // applyLimitsChange retries the blocked jobs whose limits or caps may have changed.

@@ -115,14 +115,18 @@ func (l *Loop) withholdCapped(j *job) bool {
 	}
 	for _, set := range sets {
 		set.capped = true
-		w.markUnplaced(set, &berthv1.Explanation{
-			Failed:   []*berthv1.FailedCheck{{Check: checkUserLimit, Detail: obstacle}},
-			Remedies: []string{"wait for the user's other jobs to finish, stop one of them, or ask an operator to raise the limit"},
-		})
+		w.markUnplaced(set, explainCap(obstacle))
 	}
 	l.wait(j, sets, nil)
 	w.asks = w.asks[len(sets):]
 	return true
+}
+
+func explainCap(obstacle string) *berthv1.Explanation {
+	return &berthv1.Explanation{
+		Failed:   []*berthv1.FailedCheck{{Check: checkUserLimit, Detail: obstacle}},
+		Remedies: []string{"wait for the user's other jobs to finish, stop one of them, or ask an operator to raise the limit"},
+	}
 }
 
 // placementLimit lowers the number of instances to place at once to 1 for a job with caps. A grant can

@@ -19,8 +19,8 @@ func (c *cluster) capPool(p *berthv1.NodePoolPolicy) {
 	c.setPolicy(fleetkind.NodePool.Ref("", "default"), p)
 }
 
-// submitBatch registers a job, and lets the loop handle it.
-func (c *cluster) submitBatch(name, user string, count, milli uint32, run time.Duration, modify ...func(*berthv1.Job)) {
+// submitAs registers a job, and lets the loop handle it.
+func (c *cluster) submitAs(name, user string, count, milli uint32, run time.Duration, modify ...func(*berthv1.Job)) {
 	c.register(newJob(name, count, milli, append(modify, by(user), runsFor(run))...))
 	c.runBatch(300 * time.Millisecond)
 }
@@ -30,10 +30,10 @@ func TestCappedJobBlocksNobody(t *testing.T) {
 		c.useNewestLevel()
 		c.node("n1", 4000, 4000)
 		c.quota("default", &berthv1.Quota{CpuMilli: 4000})
-		c.submitBatch("first", "ann", 1, 1000, 5*time.Second)
+		c.submitAs("first", "ann", 1, 1000, 5*time.Second)
 		c.setPolicy(securitykind.Limits.Ref("", "default"), &berthv1.Limits{MaxUserJobs: new(uint32(1))})
-		c.submitBatch("large", "ann", 4, 1000, time.Hour, asGang, priority(90))
-		c.submitBatch("other", "bob", 3, 1000, time.Second)
+		c.submitAs("large", "ann", 4, 1000, time.Hour, asGang, priority(90))
+		c.submitAs("other", "bob", 3, 1000, time.Second)
 		c.wantQueue("large:user_limit")
 		c.wantRunning("other", 3)
 		c.runBatch(5 * time.Second)
@@ -46,11 +46,11 @@ func TestHoldEndsWhenItsUserReachesACap(t *testing.T) {
 		c.useNewestLevel()
 		c.node("n1", 4000, 4000)
 		c.capPool(&berthv1.NodePoolPolicy{MaxUserJobs: 1})
-		c.submitBatch("first", "bob", 1, 1000, time.Hour)
-		c.submitBatch("large", "ann", 1, 4000, time.Hour)
-		c.submitBatch("small", "eve", 1, 1000, time.Hour)
+		c.submitAs("first", "bob", 1, 1000, time.Hour)
+		c.submitAs("large", "ann", 1, 4000, time.Hour)
+		c.submitAs("small", "eve", 1, 1000, time.Hour)
 		c.wantQueue("large:holding small:behind")
-		c.submitBatch("urgent", "ann", 1, 1000, time.Hour, priority(90))
+		c.submitAs("urgent", "ann", 1, 1000, time.Hour, priority(90))
 		c.wantQueue("large:user_limit")
 		c.wantRunning("small", 1)
 	})
@@ -62,8 +62,8 @@ func TestCapSpansNamespacesAndFollowsChanges(t *testing.T) {
 		c.namespace(&berthv1.Namespace{Name: "lab"})
 		c.node("n1", 8000, 4000)
 		c.capPool(&berthv1.NodePoolPolicy{MaxUserCpus: 3})
-		c.submitBatch("elsewhere", "ann", 1, 1000, time.Hour, in("lab"))
-		c.submitBatch("sweep", "ann", 6, 1000, time.Hour)
+		c.submitAs("elsewhere", "ann", 1, 1000, time.Hour, in("lab"))
+		c.submitAs("sweep", "ann", 6, 1000, time.Hour)
 		for _, step := range [][2]int{{3, 2}, {1, 2}, {5, 4}, {0, 6}} {
 			c.capPool(&berthv1.NodePoolPolicy{MaxUserCpus: uint32(step[0])})
 			c.runBatch(time.Second)
@@ -77,7 +77,7 @@ func TestElementsOfASlurmArrayCountAsJobs(t *testing.T) {
 		c.useNewestLevel()
 		c.node("n1", 8000, 4000)
 		c.capPool(&berthv1.NodePoolPolicy{MaxUserJobs: 2})
-		c.submitBatch("array", "ann", 3, 1000, 2*time.Second, func(j *berthv1.Job) {
+		c.submitAs("array", "ann", 3, 1000, 2*time.Second, func(j *berthv1.Job) {
 			j.Slurm = &berthv1.SlurmJob{Id: 1, Options: &berthv1.SlurmOptions{Array: []uint32{0, 1, 2}}}
 		})
 		c.wantRunning("array", 2)
@@ -110,9 +110,9 @@ func TestJobThatBecomesABatchJobCounts(t *testing.T) {
 		c.capPool(&berthv1.NodePoolPolicy{MaxUserCpus: 2})
 		c.register(newJob("changed", 1, 2000, by("ann")))
 		c.runBatch(time.Second)
-		c.submitBatch("changed", "ann", 1, 2000, time.Hour)
+		c.submitAs("changed", "ann", 1, 2000, time.Hour)
 		c.runBatch(time.Second)
-		c.submitBatch("next", "ann", 1, 1000, time.Hour)
+		c.submitAs("next", "ann", 1, 1000, time.Hour)
 		c.wantRunning("changed", 1)
 		c.wantQueue("next:user_limit")
 	})
@@ -154,7 +154,7 @@ func runCapped(t *testing.T, r *rand.Rand) {
 		}
 	}
 	for i := range 25 {
-		c.submitBatch(fmt.Sprint("job-", i), fmt.Sprint("user-", r.IntN(3)), uint32(1+r.IntN(2)), uint32(1000<<r.IntN(2)), time.Duration(1+r.IntN(3))*time.Second,
+		c.submitAs(fmt.Sprint("job-", i), fmt.Sprint("user-", r.IntN(3)), uint32(1+r.IntN(2)), uint32(1000<<r.IntN(2)), time.Duration(1+r.IntN(3))*time.Second,
 			in([]string{"default", "lab"}[r.IntN(2)]), priority(uint32(50+10*r.IntN(2))), func(j *berthv1.Job) { j.Groups[0].Gang = r.IntN(3) == 0 })
 		if check(); r.IntN(10) == 0 {
 			stop()
