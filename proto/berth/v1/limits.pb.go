@@ -31,8 +31,8 @@ type Limits struct {
 	// Highest job priority.
 	// If the limit is below 50, it is also the default priority.
 	MaxPriority *uint32 `protobuf:"varint,1,opt,name=max_priority,json=maxPriority,proto3,oneof" json:"max_priority,omitempty"`
-	// Whether jobs may preempt others. If false, they are submitted with preempt = false.
-	// They then cannot reclaim quota that their namespace has lent either.
+	// Whether jobs may preempt others. A change also applies to the jobs that are waiting.
+	// If false, they cannot reclaim quota that their namespace has lent either.
 	Preempt *bool `protobuf:"varint,2,opt,name=preempt,proto3,oneof" json:"preempt,omitempty"`
 	// Node pools that jobs may use. "all" allows any.
 	NodePools []string `protobuf:"bytes,3,rep,name=node_pools,json=nodePools,proto3" json:"node_pools,omitempty"`
