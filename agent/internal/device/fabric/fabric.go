@@ -115,41 +115,51 @@ func (p *Prober) SetAttributes(attributes map[string]string) {
 	}
 }
 
-// Run probes until ctx is cancelled. Call SetNICs first.
+// Run probes until ctx is cancelled. A host without the programs probes again only when its links change. Call SetNICs first.
 func (p *Prober) Run(ctx context.Context) {
 	for wait := firstDelay; ; {
-		p.probe(ctx)
+		var again <-chan time.Time
+		if p.probe(ctx) {
+			again = time.After(wait)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.linksChanged:
 			wait = firstDelay
-		case <-time.After(wait):
+		case <-again:
 			wait = min(delayFactor*wait, maxDelay)
 		}
 	}
 }
 
-func (p *Prober) probe(ctx context.Context) {
+// probe updates the results, and reports whether any of the programs is installed.
+func (p *Prober) probe(ctx context.Context) (installed bool) {
+	run := func(ctx context.Context, program string, args ...string) (string, error) {
+		out, err := p.run(ctx, program, args...)
+		installed = installed || !errors.Is(err, exec.ErrNotFound)
+		return out, err
+	}
 	p.mu.Lock()
 	nics, before := p.nics, p.known
 	p.mu.Unlock()
-	infiniBand, infiniBandErr := probeInfiniBand(ctx, p.run, before.InfiniBand)
-	ethernet, ethernetErr := probeLLDP(ctx, p.run, nics, before.Ethernet)
+	infiniBand, infiniBandErr := probeInfiniBand(ctx, run, before.InfiniBand)
+	ethernet, ethernetErr := probeLLDP(ctx, run, nics, before.Ethernet)
 	if ctx.Err() != nil {
-		return // the results may be incomplete
+		return installed // the results may be incomplete
 	}
 	if err := errors.Join(infiniBandErr, ethernetErr); err != nil {
 		p.cfg.Log.Info("cannot discover a part of the node's place in the network; keeping the last result", "error", err)
 	}
 	if maps.Equal(infiniBand, before.InfiniBand) && maps.Equal(ethernet, before.Ethernet) {
-		return
+		return installed
 	}
 	p.mu.Lock()
 	p.known.InfiniBand, p.known.Ethernet = infiniBand, ethernet
 	p.store()
 	p.mu.Unlock()
 	p.cfg.OnChange()
+	return installed
 }
 
 // store writes the results. The caller holds mu.

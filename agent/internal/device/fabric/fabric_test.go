@@ -178,26 +178,31 @@ func TestParseLLDP(t *testing.T) {
 }
 
 func TestProbesAreRare(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p, start := newProber(filepath.Join(t.TempDir(), "place.json"), twoNICs), time.Now()
-		var times []time.Duration
-		p.run = func(_ context.Context, program string, _ ...string) (string, error) {
-			if program == "lldpctl" {
-				times = append(times, time.Since(start))
+	for installed, want := range map[string]string{
+		"lldpctl": "[0s 1m0s 9m0s 1h13m0s 7h13m0s 13h13m0s 15h0m0s 15h1m0s]",
+		"":        "[0s 15h0m0s]",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, start := newProber(filepath.Join(t.TempDir(), "place.json"), twoNICs), time.Now()
+			var times []time.Duration
+			p.run = func(ctx context.Context, program string, _ ...string) (string, error) {
+				if program == "lldpctl" {
+					times = append(times, time.Since(start))
+				}
+				return replay(nil, installed)(ctx, program)
 			}
-			return "", exec.ErrNotFound
-		}
-		go p.Run(t.Context())
-		time.Sleep(14 * time.Hour)
-		p.SetNICs(twoNICs)
-		time.Sleep(time.Hour)
-		p.SetNICs(map[string]NIC{"eth0": {}})
-		time.Sleep(5 * time.Minute)
-		synctest.Wait()
-		if got, want := fmt.Sprint(times), "[0s 1m0s 9m0s 1h13m0s 7h13m0s 13h13m0s 15h0m0s 15h1m0s]"; got != want {
-			t.Errorf("probed at %s, want %s", got, want)
-		}
-	})
+			go p.Run(t.Context())
+			time.Sleep(14 * time.Hour)
+			p.SetNICs(twoNICs)
+			time.Sleep(time.Hour)
+			p.SetNICs(map[string]NIC{"eth0": {}})
+			time.Sleep(5 * time.Minute)
+			synctest.Wait()
+			if got := fmt.Sprint(times); got != want {
+				t.Errorf("with %q: probed at %s, want %s", installed, got, want)
+			}
+		})
+	}
 }
 
 // FuzzOutputs checks that no output of a program gives an invalid name.
