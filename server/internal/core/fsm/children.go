@@ -113,9 +113,21 @@ func (a *applier) putVersion(job, stored *berthv1.Job) {
 		j.Stopped, j.Purge, j.Stable = false, false, false
 		j.IdleGpus = nil
 		j.ModifyRevision, j.SpecRevision = a.Revision(), a.Revision()
-		j.SubmitTime, j.NamespaceId = a.timestamp, a.SuccessorID(j.GetNamespace())
+		j.SubmitTime, j.NamespaceId = a.submitTime(stored), a.SuccessorID(j.GetNamespace())
 	}))
 	a.assignIMEXChannel(job)
+}
+
+// slurmUpdateLevel is the feature level from which a Slurm job keeps its submit time when it changes.
+const slurmUpdateLevel = 5
+
+// submitTime returns the submit time of the version after stored, which may be nil. All versions of an unfinished
+// Slurm job belong to one submission.
+func (a *applier) submitTime(stored *berthv1.Job) *timestamppb.Timestamp {
+	if a.FeatureLevel() >= slurmUpdateLevel && stored.GetSlurm() != nil && !stored.GetStopped() && stored.GetStatus() != berthv1.Job_dead {
+		return stored.GetSubmitTime()
+	}
+	return a.timestamp
 }
 
 // recordScaling records a scaling event.
