@@ -3,12 +3,13 @@ package agent
 import (
 	"context"
 
+	"google.golang.org/grpc"
+
 	"github.com/berthd/berth/agent/internal/core/access"
 	"github.com/berthd/berth/agent/internal/core/runner"
 	"github.com/berthd/berth/agent/internal/core/session"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // compose creates the components that depend on the node description.
@@ -20,7 +21,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(), Egress: a.cfg.Egress, Peers: a.blobFetcher,
 		Volumes: poolServers{a}, Drainer: a.drainer,
 		Shim: a.cfg.Shim, PoolShares: a.sharedDirectories,
-		Slurm: func() (berthv1.SlurmServiceClient, error) {
+		Slurm: func() (grpc.ClientConnInterface, error) {
 			a.mu.Lock()
 			client := a.client
 			a.mu.Unlock()

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/berthd/berth/agent/internal/core/discovery"
 	"github.com/berthd/berth/agent/internal/core/health"
 	"github.com/berthd/berth/agent/internal/core/hook"
@@ -46,8 +48,8 @@ type Config struct {
 	Node func() *berthv1.Node
 	// Volumes provides the volumes of instances. Only a Manager that starts tasks needs it.
 	Volumes disks.Servers
-	// Slurm returns the client to which the commands in Slurm jobs are relayed.
-	Slurm func() (berthv1.SlurmServiceClient, error)
+	// Slurm returns the connection to which the commands in Slurm jobs are relayed.
+	Slurm func() (grpc.ClientConnInterface, error)
 	// Shim is agent.Config.Shim.
 	Shim func() string
 	// PoolShares returns the shared directories of the node's pool. It may be nil.

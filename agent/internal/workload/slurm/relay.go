@@ -43,6 +43,7 @@ func (h Hook) serve(t *hook.Task) error {
 	}
 	server := grpc.NewServer(grpc.MaxConcurrentStreams(maxCalls), grpc.MaxRecvMsgSize(maxRequest))
 	berthv1.RegisterSlurmServiceServer(server, relay{api: h.API, token: slurm.Token(t.Job.GetSlurm(), t.ID), namespace: t.Job.GetNamespace(), user: t.Job.GetUnixUser()})
+	berthv1.RegisterStatusServiceServer(server, versionRelay{api: h.API})
 	t.Go(func(ctx context.Context) {
 		context.AfterFunc(ctx, server.Stop)
 		_ = server.Serve(netutil.LimitListener(listener, maxConnections)) // it fails once it is stopped
@@ -53,17 +54,17 @@ func (h Hook) serve(t *hook.Task) error {
 // relay forwards calls with the job's token, which takes precedence over the node's certificate.
 type relay struct {
 	berthv1.UnimplementedSlurmServiceServer
-	api              func() (berthv1.SlurmServiceClient, error)
+	api              func() (grpc.ClientConnInterface, error)
 	token, namespace string
 	user             *berthv1.UnixUser
 }
 
 func forward[Q, R any](ctx context.Context, r relay, method func(berthv1.SlurmServiceClient, context.Context, Q, ...grpc.CallOption) (*R, error), q Q) (*R, error) {
-	api, err := r.api()
+	conn, err := r.api()
 	if err != nil {
 		return nil, problem.Wire(err)
 	}
-	return method(api, metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+r.token), q)
+	return method(berthv1.NewSlurmServiceClient(conn), metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+r.token), q)
 }
 
 func (r relay) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobRequest) (*berthv1.SubmitSlurmJobResponse, error) {
@@ -83,4 +84,22 @@ func (r relay) ControlSlurmJob(ctx context.Context, q *berthv1.ControlSlurmJobRe
 
 func (r relay) ListSlurmPartitions(ctx context.Context, q *berthv1.ListSlurmPartitionsRequest) (*berthv1.ListSlurmPartitionsResponse, error) {
 	return forward(ctx, r, berthv1.SlurmServiceClient.ListSlurmPartitions, q)
+}
+
+// versionRelay tells a job the servers' feature levels, which a client checks before it sends a newer option.
+type versionRelay struct {
+	berthv1.UnimplementedStatusServiceServer
+	api func() (grpc.ClientConnInterface, error)
+}
+
+func (r versionRelay) GetVersion(ctx context.Context, q *berthv1.GetVersionRequest) (*berthv1.Version, error) {
+	conn, err := r.api()
+	if err != nil {
+		return nil, problem.Wire(err)
+	}
+	v, err := berthv1.NewStatusServiceClient(conn).GetVersion(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.Version{FeatureLevel: v.GetFeatureLevel(), ClusterFeatureLevel: v.GetClusterFeatureLevel()}, nil
 }

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/core/hook"
@@ -31,8 +32,8 @@ import (
 type Hook struct {
 	hook.SetupOnly
 	Ranks ranks.Hook
-	// API returns a client on the agent's session.
-	API func() (berthv1.SlurmServiceClient, error)
+	// API returns the connection of the agent's session.
+	API func() (grpc.ClientConnInterface, error)
 }
 
 // Name implements hook.Hook.
