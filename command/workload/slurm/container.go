@@ -45,7 +45,7 @@ func (r *request) addContainer(env slurm.Env, dir string) error {
 		return invalid("--%s needs --container-image", r.containerOption)
 	}
 	for name, value := range map[string]string{slurm.ContainerDirVariable: r.containerDir, slurm.ContainerEnvVariable: r.containerEnv} {
-		if value != "" {
+		if delete(env, name); value != "" { // a job that submits another does not pass on its own
 			env[name] = value
 		}
 	}

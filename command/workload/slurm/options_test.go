@@ -26,8 +26,8 @@ func TestOptionsAreHonouredOrRefused(t *testing.T) {
 		"-d aftercorr:7":                      `dependencies {id: 7 condition: "corresponding"}`,
 		"--switches=1@infinite":               "refused",
 		"--switches=1@":                       "refused",
-		"-m cyclic":                           "refused",
-		"--gpu-bind=closest":                  "refused",
+		"-m spiral":                           "refused",
+		"--gpu-bind=mask_gpu:1":               "refused",
 		"--propagate=MEMLOCK":                 "refused",
 		"--no-container-mount-home":           "refused",
 	} {
@@ -51,7 +51,7 @@ func TestOptionsAreHonouredOrRefused(t *testing.T) {
 func TestGPUBinding(t *testing.T) {
 	for value, want := range map[string]string{
 		"none": "[4 5 6 7][4 5 6 7][4 5 6 7]", "single:2": "[4][4][5]", "verbose,per_task:2": "[4 5][6 7][4 5]", "map_gpu:3,0": "[7][4][7]",
-		"map_gpu:4": "[][][]", "per_task:5": "[][][]",
+		"map_gpu:4": "[][][]", "per_task:5": "[][][]", "closest": "[][][]",
 	} {
 		b, err := parseGPUBind(value)
 		var got string

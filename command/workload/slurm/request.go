@@ -34,6 +34,10 @@ type request struct {
 	// containerOption names an option that needs an image.
 	containerOption string
 	gpuBind         string
+	// distribution and mpi are the values of these options, unless they describe what Berth does anyway.
+	distribution, mpi string
+	// impliedLogin is set if only --export asks for the login environment.
+	impliedLogin bool
 	// ownLimits is set if the job does not get the submitter's stack limit.
 	ownLimits bool
 	// memoryOption is the memory option of the current source. That of a later source replaces it.

@@ -88,7 +88,8 @@ func (c *invocation) readBatch(args []string) (*batchRequest, *berthv1.SlurmSecr
 	if secrets.Args = rest[min(len(rest), 1):]; len(b.GetArray()) > 0 {
 		b.Output = cmp.Or(b.GetOutput(), "slurm-%A_%a.out")
 	}
-	b.Output, b.LoginEnvironment = cmp.Or(b.GetOutput(), "slurm-%j.out"), b.GetLoginEnvironment() || b.exportsLogin()
+	b.impliedLogin = !b.GetLoginEnvironment() && b.exportsLogin()
+	b.Output, b.LoginEnvironment = cmp.Or(b.GetOutput(), "slurm-%j.out"), b.GetLoginEnvironment() || b.impliedLogin
 	if b.GetContainerImage() == "" && stepImage.Match(secrets.GetScript()) {
 		c.warn("srun --container-image fails in a job, because a step cannot have its own image; pass the option to sbatch")
 	}
@@ -134,7 +135,7 @@ func (c *invocation) sbatch(ctx context.Context, args []string) error {
 	if _, _, err := c.list(ctx, &berthv1.ListSlurmJobsRequest{Ids: []uint64{0}}); problem.Is(err, problem.Unavailable) {
 		return err
 	}
-	resp, err := c.submit(ctx, q)
+	resp, err := c.submit(ctx, b.request, q)
 	switch {
 	case err != nil:
 		return err
@@ -158,15 +159,6 @@ func (c *invocation) sbatch(ctx context.Context, args []string) error {
 		c.printError(invalid("job %d could not be started; see berth status -n %s %s", job.GetId(), job.GetNamespace(), job.GetJob()))
 	}
 	return &cli.ExitStatus{Code: exitCode(job)}
-}
-
-func (c *invocation) submit(ctx context.Context, q *berthv1.SubmitSlurmJobRequest) (*berthv1.SubmitSlurmJobResponse, error) {
-	api, err := c.api()
-	if err != nil {
-		return nil, err
-	}
-	defer c.printWarnings() // before the command waits for the job
-	return api.Slurm.SubmitSlurmJob(ctx, q)
 }
 
 // exitCode returns the highest exit code of a finished job's elements. It is 0 only if all have completed.

@@ -50,8 +50,8 @@ func (r *runRequest) options(c *invocation) []option {
 			return nil
 		}},
 		{spec: "mpi=", hidden: true, set: func(value string) error {
-			if value != "none" {
-				return errors.New("the tasks get no PMI server; start MPI programs with mpirun")
+			if r.mpi = value; value == "none" {
+				r.mpi = ""
 			}
 			return nil
 		}},
@@ -102,7 +102,7 @@ func (c *invocation) runAttached(ctx context.Context, r *runRequest, command []s
 	}
 	ctx, stop := interruptible(ctx)
 	defer stop()
-	resp, err := c.submit(context.WithoutCancel(ctx), q) // otherwise the job could not be cancelled
+	resp, err := c.submit(context.WithoutCancel(ctx), r.request, q) // otherwise the job could not be cancelled
 	if err != nil {
 		return err
 	}

@@ -49,6 +49,9 @@ func (c *invocation) runStep(ctx context.Context, r *runRequest, command []strin
 	if err != nil {
 		return err
 	}
+	if err := r.checkLayout(shape.layout()); err != nil {
+		return err
+	}
 	nodes, release, err := a.place(ctx, shape, r.overlap || c.Getenv("SLURM_STEP_ID") != "")
 	if err != nil {
 		return err

@@ -53,6 +53,14 @@ type stepShape struct {
 	jobGPUs uint32
 }
 
+func (s stepShape) layout() layout {
+	l := layout{nodes: uint32(len(s.counts)), gpusPerNode: cmp.Or(max(s.gpusPerNode, s.gpusPerTask*s.counts[0]), s.jobGPUs)}
+	for _, n := range s.counts {
+		l.tasks += n
+	}
+	return l
+}
+
 // checkStep refuses the options of srun that only a new job can honour.
 func (a allocation) checkStep(r *runRequest) error {
 	switch {

@@ -68,6 +68,9 @@ func GroupRequirement(job *berthv1.Job, g *berthv1.Group) berthv1.Requirement {
 	if r.Level < tunnelLevel && job.TunnelsGang(g) {
 		return berthv1.Requirement{Level: tunnelLevel, Feature: "a gang on the bridge"}
 	}
+	if feature := slurmFeature(job); r.Level < SlurmLevel && feature != "" {
+		return berthv1.Requirement{Level: SlurmLevel, Feature: feature}
+	}
 	if r.Level < Level && job.GetRunAsSubmitter() {
 		return berthv1.Requirement{Level: Level, Feature: "run_as_submitter"}
 	}

@@ -27,3 +27,24 @@ func TestSharedStorageOfASuccessorNeedsANewAgent(t *testing.T) {
 		t.Error("only shared storage in a re-created namespace must need the level")
 	}
 }
+
+func TestSlurmOptionsOfAgentsNeedANewAgent(t *testing.T) {
+	for _, c := range []struct {
+		options *berthv1.SlurmOptions
+		feature string
+		want    uint32
+	}{
+		{&berthv1.SlurmOptions{}, "", Level},
+		{&berthv1.SlurmOptions{Hold: true, Switches: 1}, "", Level},
+		{&berthv1.SlurmOptions{ContainerMounts: []string{"/home:/home:ro"}}, "", SlurmLevel},
+		{&berthv1.SlurmOptions{LoginEnvironment: true}, "", SlurmLevel},
+		{&berthv1.SlurmOptions{}, "salloc", SlurmLevel},
+	} {
+		job := &berthv1.Job{
+			RunAsSubmitter: true, Held: c.options.GetHold(), Slurm: &berthv1.SlurmJob{Options: c.options}, Meta: map[string]string{SlurmFeatureKey: c.feature},
+		}
+		if got := GroupRequirement(job, &berthv1.Group{}); got.Level != c.want {
+			t.Errorf("%v: got %v, want level %d", job, got, c.want)
+		}
+	}
+}

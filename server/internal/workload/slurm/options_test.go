@@ -10,8 +10,10 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
+	"github.com/berthd/berth/server/internal/workload/batchlimit"
 )
 
 func parse[M proto.Message](t *testing.T, text string, m M) M {
@@ -90,6 +92,49 @@ func TestChanges(t *testing.T) {
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s", c.request, got)
+		}
+	}
+}
+
+func TestSizeOfWholeNodesDoesNotMove(t *testing.T) {
+	nodes := []*berthv1.SlurmNode{{Cpus: 8, MemoryMib: 8000}}
+	for options, want := range map[string]bool{
+		`partitions: "new"`: true, `partitions: "new" memory_mib: 100`: true, `partitions: "old" exclusive: true`: true,
+		`partitions: "new" memory_mib: 0`: false, `partitions: "new" exclusive: true memory_mib: 100`: false,
+	} {
+		job, err := size(parse(t, options, &berthv1.SlurmOptions{}), "old", nodes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := checkMove(job, "old", nodes); (err == nil) != want {
+			t.Errorf("%s: got %v", options, err)
+		}
+	}
+}
+
+func TestUnlimitedIsHonouredOrRefused(t *testing.T) {
+	unlimited, finite := &berthv1.SlurmJob{}, parse(t, `options {time_limit {seconds: 7200}}`, &berthv1.SlurmJob{})
+	limits := batchlimit.Limits{DefaultRunTime: time.Hour}
+	if checkUnlimited(unlimited, limits) == nil {
+		t.Error("no limit is accepted although a default applies")
+	}
+	if err := cmp.Or(checkUnlimited(finite, limits), checkUnlimited(unlimited, batchlimit.Limits{})); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAgentFeature(t *testing.T) {
+	salloc := fmt.Sprintf(`secrets {args: "%s/salloc"}`, stepd.BinDir)
+	for request, want := range map[string]string{
+		`options {interactive: true} ` + salloc: "salloc",
+		salloc:                                  "",
+		`options {container_image: "a"}`:        "",
+		`options {container_image: "a"} secrets {environment: "PYXIS_CONTAINER_WORKDIR=/w"}`: "--container-workdir",
+		`options {container_image: "a"} secrets {environment: "PYXIS_CONTAINER_ENV=A"}`:      "--container-env",
+		`secrets {environment: "PYXIS_CONTAINER_ENV=A"}`:                                     "",
+	} {
+		if got := agentFeature(parse(t, request, &berthv1.SubmitSlurmJobRequest{})); got != want {
+			t.Errorf("%s: got %q, want %q", request, got, want)
 		}
 	}
 }

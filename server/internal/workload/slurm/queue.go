@@ -10,7 +10,9 @@ import (
 // topPriority is Slurm's priority of the first job in the queue. Each later one has one point less.
 const topPriority = 1_000_000
 
-var queueReasons = map[berthv1.QueuedJob_Reason]string{berthv1.QueuedJob_behind: "Priority", berthv1.QueuedJob_quota: "AssociationResourceLimit"}
+var queueReasons = map[berthv1.QueuedJob_Reason]string{
+	berthv1.QueuedJob_behind: "Priority", berthv1.QueuedJob_quota: "AssociationResourceLimit", berthv1.QueuedJob_user_limit: "AssociationJobLimit",
+}
 
 func waitsForResources(r *berthv1.SlurmRecord) bool {
 	return r.GetState() == berthv1.SlurmRecord_pending && r.GetReason() == "Resources"
@@ -40,7 +42,7 @@ func applyQueue(jobs map[string]*berthv1.SlurmJobStatus, queue *berthv1.Queue) {
 		}
 		status.Priority = uint32(max(topPriority-place, 1))
 		for _, r := range status.GetRecords() {
-			if waitsInQueue(r) {
+			if waitsInQueue(r) && queued.GetExpectedStart() != nil {
 				r.ExpectedStart = queued.GetExpectedStart()
 			}
 			if reason := queueReasons[queued.GetReason()]; reason != "" && waitsForResources(r) {

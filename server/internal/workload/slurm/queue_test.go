@@ -17,3 +17,13 @@ func TestOnlyWaitingRecordsGetTheExpectedStart(t *testing.T) {
 		t.Errorf("got %v", jobs)
 	}
 }
+
+func TestBeginTimeRemainsWithoutAForecast(t *testing.T) {
+	begin := timestamppb.Now()
+	deferred, capped := &berthv1.SlurmRecord{Reason: "BeginTime", ExpectedStart: begin}, &berthv1.SlurmRecord{Reason: "Resources"}
+	jobs := map[string]*berthv1.SlurmJobStatus{"slurm-1": {Records: []*berthv1.SlurmRecord{deferred}}, "slurm-2": {Records: []*berthv1.SlurmRecord{capped}}}
+	applyQueue(jobs, &berthv1.Queue{Jobs: []*berthv1.QueuedJob{{Job: "slurm-1"}, {Job: "slurm-2", Reason: berthv1.QueuedJob_user_limit}}})
+	if deferred.GetExpectedStart() != begin || capped.GetReason() != "AssociationJobLimit" {
+		t.Errorf("got %v", jobs)
+	}
+}

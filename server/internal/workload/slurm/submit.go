@@ -28,6 +28,10 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 	if err := check(q.GetOptions(), q.GetSecrets()); err != nil {
 		return nil, err
 	}
+	meta, err := s.agentMeta(q)
+	if err != nil {
+		return nil, err
+	}
 	view, namespace := s.Store.View(), rpc.NamespaceOf(q)
 	if view.Namespace(namespace) == nil {
 		return nil, problem.New(problem.NotFound, "--account", "invalid account %.80q: no project has that name", namespace).WithRemedy("name one of your projects, or omit the option")
@@ -51,7 +55,7 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 	resp := &berthv1.SubmitSlurmJobResponse{Id: sized.GetId(), Namespace: namespace, Job: slurm.JobName(sized.GetId())}
 	for _, part := range split(sized) {
 		job := specIn(ctx, view, part, namespace, pool)
-		job.DependsOn, job.UnixUser = slices.Concat(dependencies, earlierElements(part)), q.GetUnixUser()
+		job.DependsOn, job.UnixUser, job.Meta = slices.Concat(dependencies, earlierElements(part)), q.GetUnixUser(), meta
 		var admitted *berthv1.Job
 		if admitted, resp.Warnings, err = s.register(ctx, q, part, job); err != nil {
 			s.withdraw(ctx, part, namespace)

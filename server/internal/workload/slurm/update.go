@@ -9,7 +9,9 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/workload/batchlimit"
 	"github.com/berthd/berth/server/internal/workload/slurm/record"
 )
 
@@ -120,11 +122,20 @@ func setField(job *berthv1.Job, field string, from *berthv1.SlurmOptions) (readm
 func (s *Service) resubmit(ctx context.Context, view *state.View, stored *berthv1.Job, part *berthv1.SlurmJob, fields []string) (err error) {
 	pool, waits := stored.GetNodePool(), stored.GetDependsOn()
 	if slices.Contains(fields, "partitions") {
+		if err := checkMove(part, pool, nodesIn(view, pool, nil)); err != nil {
+			return err
+		}
 		var sized *berthv1.SlurmJob
 		if sized, pool, _, err = choosePool(ctx, view, &berthv1.SubmitSlurmJobRequest{Options: part.GetOptions(), UnixUser: stored.GetUnixUser()}); err != nil {
 			return err
 		}
 		part.Options, part.CpusPerNode = sized.GetOptions(), sized.GetCpusPerNode()
+	}
+	if slices.Contains(fields, "time_limit") {
+		scope := batchlimit.Scope{Namespace: stored.GetNamespace(), Pool: pool, Tenant: stored.GetByTenant() || rpc.IsTenant(ctx)}
+		if err := checkUnlimited(part, batchlimit.Of(view, scope)); err != nil {
+			return err
+		}
 	}
 	if slices.Contains(fields, "dependencies") {
 		if waits, err = s.dependencies(ctx, view, stored.GetNamespace(), part.GetOptions(), stored.GetUnixUser()); err != nil {
@@ -133,7 +144,28 @@ func (s *Service) resubmit(ctx context.Context, view *state.View, stored *berthv
 		waits = append(waits, earlierElements(part)...)
 	}
 	job := specIn(ctx, view, part, stored.GetNamespace(), pool)
-	job.DependsOn, job.UnixUser = waits, stored.GetUnixUser()
+	job.DependsOn, job.UnixUser, job.Meta = waits, stored.GetUnixUser(), stored.GetMeta()
 	_, _, err = s.Core.SubmitJob(context.WithValue(ctx, submitted{}, part), job, stored, false)
 	return err
+}
+
+// checkMove refuses other partitions for a job whose size is that of its pool's nodes. The stored options are
+// sized, so --mem=0 shows only as all of a node's memory.
+func checkMove(job *berthv1.SlurmJob, pool string, nodes []*berthv1.SlurmNode) error {
+	o := job.GetOptions()
+	hasAllMemory := slices.ContainsFunc(nodes, func(n *berthv1.SlurmNode) bool { return n.GetMemoryMib() == o.GetMemoryMib() })
+	if slices.Equal(o.GetPartitions(), []string{pool}) || !o.GetExclusive() && !hasAllMemory {
+		return nil
+	}
+	return problem.New(problem.Unsupported, "--partition", "job %d is sized for whole nodes of partition %q or all of their memory, so it cannot move", job.GetId(), pool).
+		WithRemedy("cancel the job, and submit it again with --partition")
+}
+
+// checkUnlimited refuses to remove a job's time limit if admission would set another.
+func checkUnlimited(job *berthv1.SlurmJob, limits batchlimit.Limits) error {
+	if job.GetOptions().GetTimeLimit() != nil || limits.DefaultRunTime == 0 {
+		return nil
+	}
+	return problem.New(problem.Denied, "--time", "job %d needs a time limit, because its project or partition has a default or a maximum", job.GetId()).
+		WithRemedy("set TimeLimit to a finite time")
 }
