@@ -65,6 +65,9 @@ func (p *Plan) independent() bool {
 // needs lists the references, and the objects that precede this one because of their kinds.
 func (c *Change) needs() []ID {
 	ids := append(c.references(), ID{Kind: "namespace", Name: c.Namespace})
+	if def := resource.Lookup(c.Kind); def != nil && def.About().Scope == resource.PerNamespace {
+		ids = append(ids, ID{Kind: "namespace", Name: c.Name})
+	}
 	switch spec := c.spec.(type) {
 	case *berthv1.VolumeManifest:
 		ids = append(ids, ID{Kind: storagekind.StoragePool.Name, Name: spec.GetPool()}, backupTargetOf(spec))
