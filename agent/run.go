@@ -47,12 +47,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if a.cfg.LogCollector != nil {
 		wg.Go(func() { a.exportLogs(runCtx) })
 	}
-	wg.Go(func() { a.runDevices(runCtx) })
-	wg.Go(func() { a.runFabric(runCtx) })
-	wg.Go(func() { a.runConditions(runCtx) })
-	wg.Go(func() { a.sampleUsage(runCtx) })
-	wg.Go(func() { a.runGovernor(runCtx) })
-	wg.Go(func() { a.trimBackupCache(runCtx) })
+	for _, run := range []func(context.Context){a.runDevices, a.runFabric, a.runConditions, a.sampleUsage, a.runGovernor, a.trimBackupCache} {
+		wg.Go(func() { run(runCtx) })
+	}
 	a.runStorage(runCtx, &wg)
 	wg.Go(func() { a.watch(runCtx, responded) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })

@@ -22,8 +22,11 @@ func (c *invocation) runOnTerminal(start *berthv1.SlurmTaskFrame_Start, signals 
 	if err := cmd.Start(); err != nil {
 		return invalid("%w", err)
 	}
-	exited := make(chan error, 1)
-	go func() { exited <- cmd.Wait() }()
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		_ = cmd.Wait() // ProcessState has the result
+	}()
 	for {
 		select {
 		case s := <-signals:

@@ -229,13 +229,6 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.changeJobIdle(f.JobIdleChanged)
 	case *berthv1.LogEntry_GroupScaled:
 		return a.scaleGroup(f.GroupScaled)
-	case *berthv1.LogEntry_NodeRegistered:
-		return a.registerAgent(f.NodeRegistered)
-	case *berthv1.LogEntry_NodesChanged:
-		return a.changeNodes(f.NodesChanged)
-	case *berthv1.LogEntry_NodePlacesSet:
-		a.setNodePlaces(f.NodePlacesSet)
-		return nil
 	case *berthv1.LogEntry_AllocsReported:
 		return a.applyReports(f.AllocsReported)
 	case *berthv1.LogEntry_Plan:
@@ -272,6 +265,19 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.changePoolVolume(f.PoolVolumeChanged)
 	case *berthv1.LogEntry_GangsDropped:
 		a.dropGangs(f.GangsDropped)
+		return nil
+	}
+	return a.applyNodes(entry)
+}
+
+func (a *applier) applyNodes(entry *berthv1.LogEntry) error {
+	switch f := entry.GetFact().(type) {
+	case *berthv1.LogEntry_NodeRegistered:
+		return a.registerAgent(f.NodeRegistered)
+	case *berthv1.LogEntry_NodesChanged:
+		return a.changeNodes(f.NodesChanged)
+	case *berthv1.LogEntry_NodePlacesSet:
+		a.setNodePlaces(f.NodePlacesSet)
 		return nil
 	}
 	return a.applySecurity(entry)
