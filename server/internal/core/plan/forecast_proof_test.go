@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/workload/runtimes"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -124,6 +125,9 @@ var exactnessCases = map[string]struct {
 func TestForecastIsExact(t *testing.T) {
 	for name, test := range exactnessCases {
 		t.Run(name, func(t *testing.T) {
+			if test.exact < 100 { // a share needs many runs
+				suite.Full(t)
+			}
 			var exact, all int
 			for seed := range uint64(8) {
 				withLoop(t, func(c *cluster) {
@@ -199,6 +203,7 @@ var overestimates = map[string]func(*replay) func(i int) (job *berthv1.Job, runT
 // On a stream of jobs whose limits overestimate their run times, the median error of the forecast at
 // submission is at most half that of the limits alone. docs/understand/performance.md has the results.
 func TestForecastHalvesTheErrorOfTheLimits(t *testing.T) {
+	suite.Full(t)
 	for name, workload := range overestimates {
 		for seed := range uint64(3) {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {

@@ -173,7 +173,7 @@ func TestForecastAndPlanKnowTheCapsOfUsers(t *testing.T) {
 			c.submitBatch(name, 1, 1000, time.Hour)
 		}
 		c.wantStarts(c.forecaster(new([]runtimes.Sample)), "b:60/60 c:120/120")
-		if groups, err := c.loop.DryRun(t.Context(), newJob("d", 1, 1000, asBatch)); err != nil || groups[0].GetPlaced() > 0 {
+		if groups, err := c.loop.DryRun(c.t.Context(), newJob("d", 1, 1000, asBatch)); err != nil || groups[0].GetPlaced() > 0 {
 			t.Errorf("the plan is %v, %v", groups, err)
 		}
 	})
