@@ -7,10 +7,11 @@ cd "$work"
 export BERTH_ADDR=198.51.100.1:7461 NO_COLOR=1
 declare -A pids
 
-# Tasks see the host's /opt.
+# Tasks see the host's /opt. The mount may hide the compiler, so that runs first.
+mpicc -o "$1/allreduce" "$examples/allreduce.c"
 mount -t tmpfs -o mode=755 test /opt
 cp -L "$(command -v berth)" /opt/berth
-mpicc -o /opt/allreduce "$examples/allreduce.c"
+cp "$1/allreduce" /opt/allreduce
 
 finish() {
   local code=$?
