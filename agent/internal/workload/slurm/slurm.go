@@ -3,7 +3,6 @@
 package slurm
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -151,7 +150,9 @@ func launchOf(t *hook.Task, roster *berthv1.GangRoster) *stepd.Launch {
 // applyContainerOptions sets the directory in the container, and lets the named variables override the image's.
 func applyContainerOptions(l *stepd.Launch) {
 	env := slurm.EnvOf(l.Env)
-	l.Dir = cmp.Or(env[slurm.ContainerDirVariable], l.Dir)
+	if dir := env[slurm.ContainerDirVariable]; dir != "" {
+		l.Dir, l.JobEnv = dir, slices.Insert(l.JobEnv, 0, "PWD="+dir) // a shell keeps the submitter's PWD if that is the mount's source
+	}
 	for name := range strings.SplitSeq(env[slurm.ContainerEnvVariable], ",") {
 		if value, ok := env[name]; ok {
 			l.JobEnv = slices.Insert(l.JobEnv, 0, name+"="+value)
