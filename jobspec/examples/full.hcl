@@ -140,6 +140,12 @@ job "example" {
 
     # gang_restart = true       # restart a service gang as a whole, like a batch gang
     # gang_preset  = "torchrun" # or "openmpi": variables for a gang's launcher
+    # locality {                # keep a gang close together in the network
+    #   level       = "switch"  # or "nvlink", "spine", "zone"
+    #   max_domains = 2
+    #   segment     = 4         # consecutive ranks that share a domain
+    #   wait        = "30m"     # then run anywhere
+    # }
     # max_parallel = 10         # instances of a batch group that run at a time
     # best_effort = true        # a batch group runs on capacity that other work does not use
 
