@@ -96,9 +96,12 @@ type Limits struct {
 	// Most CPUs and GPUs that the running batch jobs of one user may hold in the namespace.
 	MaxUserCpus *uint32 `protobuf:"varint,603,opt,name=max_user_cpus,json=maxUserCpus,proto3,oneof" json:"max_user_cpus,omitempty"`
 	// See max_user_cpus.
-	MaxUserGpus   *uint32 `protobuf:"varint,604,opt,name=max_user_gpus,json=maxUserGpus,proto3,oneof" json:"max_user_gpus,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MaxUserGpus *uint32 `protobuf:"varint,604,opt,name=max_user_gpus,json=maxUserGpus,proto3,oneof" json:"max_user_gpus,omitempty"`
+	// Whether exec tasks and Slurm jobs may run containers of their own in user namespaces, as Apptainer does. Default: false,
+	// because a user namespace exposes more of the kernel.
+	NestedContainers *bool `protobuf:"varint,605,opt,name=nested_containers,json=nestedContainers,proto3,oneof" json:"nested_containers,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -327,11 +330,18 @@ func (x *Limits) GetMaxUserGpus() uint32 {
 	return 0
 }
 
+func (x *Limits) GetNestedContainers() bool {
+	if x != nil && x.NestedContainers != nil {
+		return *x.NestedContainers
+	}
+	return false
+}
+
 var File_berth_v1_limits_proto protoreflect.FileDescriptor
 
 const file_berth_v1_limits_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\x88\x0e\n" +
+	"\x15berth/v1/limits.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xd7\x0e\n" +
 	"\x06Limits\x120\n" +
 	"\fmax_priority\x18\x01 \x01(\rB\b\xea\xe0\x18\x04@\x01HdH\x00R\vmaxPriority\x88\x01\x01\x12\x1d\n" +
 	"\apreempt\x18\x02 \x01(\bH\x01R\apreempt\x88\x01\x01\x12/\n" +
@@ -369,7 +379,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"maxRunTime\x12.\n" +
 	"\rmax_user_jobs\x18\xda\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x0fR\vmaxUserJobs\x88\x01\x01\x12.\n" +
 	"\rmax_user_cpus\x18\xdb\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x10R\vmaxUserCpus\x88\x01\x01\x12.\n" +
-	"\rmax_user_gpus\x18\xdc\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x11R\vmaxUserGpus\x88\x01\x01\x1a;\n" +
+	"\rmax_user_gpus\x18\xdc\x04 \x01(\rB\x04\xf0\xe0\x18\x05H\x11R\vmaxUserGpus\x88\x01\x01\x127\n" +
+	"\x11nested_containers\x18\xdd\x04 \x01(\bB\x04\xf0\xe0\x18\x05H\x12R\x10nestedContainers\x88\x01\x01\x1a;\n" +
 	"\rMaxCountEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -392,7 +403,8 @@ const file_berth_v1_limits_proto_rawDesc = "" +
 	"\x17_max_bucket_storage_mibB\x10\n" +
 	"\x0e_max_user_jobsB\x10\n" +
 	"\x0e_max_user_cpusB\x10\n" +
-	"\x0e_max_user_gpusB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0e_max_user_gpusB\x14\n" +
+	"\x12_nested_containersB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_limits_proto_rawDescOnce sync.Once

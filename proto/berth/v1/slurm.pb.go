@@ -114,7 +114,9 @@ type SlurmJob struct {
 	CpusPerNode uint32 `protobuf:"varint,5,opt,name=cpus_per_node,json=cpusPerNode,proto3" json:"cpus_per_node,omitempty"`
 	// Position in options.array of the only element that this job runs. An array whose elements have several
 	// nodes has a job for each element.
-	Element       *uint32 `protobuf:"varint,6,opt,name=element,proto3,oneof" json:"element,omitempty"`
+	Element *uint32 `protobuf:"varint,6,opt,name=element,proto3,oneof" json:"element,omitempty"`
+	// UID of the user who last cancelled the job or one of its elements. 0 for an operator without a Unix account.
+	CancelledBy   *uint32 `protobuf:"varint,7,opt,name=cancelled_by,json=cancelledBy,proto3,oneof" json:"cancelled_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -187,6 +189,13 @@ func (x *SlurmJob) GetCpusPerNode() uint32 {
 func (x *SlurmJob) GetElement() uint32 {
 	if x != nil && x.Element != nil {
 		return *x.Element
+	}
+	return 0
+}
+
+func (x *SlurmJob) GetCancelledBy() uint32 {
+	if x != nil && x.CancelledBy != nil {
+		return *x.CancelledBy
 	}
 	return 0
 }
@@ -822,7 +831,9 @@ type SlurmRecord struct {
 	CpuTime      *durationpb.Duration `protobuf:"bytes,13,opt,name=cpu_time,json=cpuTime,proto3" json:"cpu_time,omitempty"`
 	MaxMemoryMib *uint64              `protobuf:"varint,14,opt,name=max_memory_mib,json=maxMemoryMib,proto3,oneof" json:"max_memory_mib,omitempty"`
 	// The runs before a requeue, oldest first.
-	EarlierRuns   []*SlurmRecord `protobuf:"bytes,15,rep,name=earlier_runs,json=earlierRuns,proto3" json:"earlier_runs,omitempty"`
+	EarlierRuns []*SlurmRecord `protobuf:"bytes,15,rep,name=earlier_runs,json=earlierRuns,proto3" json:"earlier_runs,omitempty"`
+	// UID of the user who cancelled it, if one did.
+	CancelledBy   *uint32 `protobuf:"varint,16,opt,name=cancelled_by,json=cancelledBy,proto3,oneof" json:"cancelled_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -960,6 +971,13 @@ func (x *SlurmRecord) GetEarlierRuns() []*SlurmRecord {
 		return x.EarlierRuns
 	}
 	return nil
+}
+
+func (x *SlurmRecord) GetCancelledBy() uint32 {
+	if x != nil && x.CancelledBy != nil {
+		return *x.CancelledBy
+	}
+	return 0
 }
 
 // SlurmJobStatus describes a Slurm job, which may have been garbage-collected.
@@ -1430,16 +1448,18 @@ var File_berth_v1_slurm_proto protoreflect.FileDescriptor
 
 const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/slurm.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xeb\x01\n" +
+	"\x14berth/v1/slurm.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xaa\x02\n" +
 	"\bSlurmJob\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x120\n" +
 	"\aoptions\x18\x02 \x01(\v2\x16.berth.v1.SlurmOptionsR\aoptions\x120\n" +
 	"\asecrets\x18\x03 \x01(\v2\x16.berth.v1.SlurmSecretsR\asecrets\x12\x1c\n" +
 	"\tcancelled\x18\x04 \x03(\rR\tcancelled\x12\"\n" +
 	"\rcpus_per_node\x18\x05 \x01(\rR\vcpusPerNode\x12\x1d\n" +
-	"\aelement\x18\x06 \x01(\rH\x00R\aelement\x88\x01\x01B\n" +
+	"\aelement\x18\x06 \x01(\rH\x00R\aelement\x88\x01\x01\x12,\n" +
+	"\fcancelled_by\x18\a \x01(\rB\x04\xf0\xe0\x18\x05H\x01R\vcancelledBy\x88\x01\x01B\n" +
 	"\n" +
-	"\b_element\"\xb7\x0e\n" +
+	"\b_elementB\x0f\n" +
+	"\r_cancelled_by\"\xb7\x0e\n" +
 	"\fSlurmOptions\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -1515,7 +1535,7 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12 \n" +
 	"\venvironment\x18\x03 \x03(\tR\venvironment\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x122\n" +
-	"\tencrypted\x18\x05 \x01(\v2\x14.berth.v1.CiphertextR\tencrypted\"\xa1\x06\n" +
+	"\tencrypted\x18\x05 \x01(\v2\x14.berth.v1.CiphertextR\tencrypted\"\xda\x06\n" +
 	"\vSlurmRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1f\n" +
 	"\varray_tasks\x18\x02 \x03(\rR\n" +
@@ -1535,7 +1555,8 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\x0eexpected_start\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\rexpectedStart\x124\n" +
 	"\bcpu_time\x18\r \x01(\v2\x19.google.protobuf.DurationR\acpuTime\x12)\n" +
 	"\x0emax_memory_mib\x18\x0e \x01(\x04H\x00R\fmaxMemoryMib\x88\x01\x01\x128\n" +
-	"\fearlier_runs\x18\x0f \x03(\v2\x15.berth.v1.SlurmRecordR\vearlierRuns\"\xa7\x01\n" +
+	"\fearlier_runs\x18\x0f \x03(\v2\x15.berth.v1.SlurmRecordR\vearlierRuns\x12&\n" +
+	"\fcancelled_by\x18\x10 \x01(\rH\x01R\vcancelledBy\x88\x01\x01\"\xa7\x01\n" +
 	"\x05State\x12\v\n" +
 	"\apending\x10\x00\x12\v\n" +
 	"\arunning\x10\x01\x12\x0e\n" +
@@ -1551,7 +1572,8 @@ const file_berth_v1_slurm_proto_rawDesc = "" +
 	"\tpreempted\x10\t\x12\f\n" +
 	"\brequeued\x10\n" +
 	"B\x11\n" +
-	"\x0f_max_memory_mib\"\x98\x03\n" +
+	"\x0f_max_memory_mibB\x0f\n" +
+	"\r_cancelled_by\"\x98\x03\n" +
 	"\x0eSlurmJobStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
