@@ -40,6 +40,8 @@ type VMHardware struct {
 	RewindTimeMs int64 `protobuf:"varint,6,opt,name=rewind_time_ms,json=rewindTimeMs,proto3" json:"rewind_time_ms,omitempty"`
 	// An earlier release started a process of the VM as root. A restart or a live migration corrects that.
 	StartedAsRoot bool `protobuf:"varint,7,opt,name=started_as_root,json=startedAsRoot,proto3" json:"started_as_root,omitempty"`
+	// The UUID that the guest has unless its config sets one. Its default MAC addresses derive from it.
+	DefaultUuid   string `protobuf:"bytes,8,opt,name=default_uuid,json=defaultUuid,proto3" json:"default_uuid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -121,6 +123,13 @@ func (x *VMHardware) GetStartedAsRoot() bool {
 		return x.StartedAsRoot
 	}
 	return false
+}
+
+func (x *VMHardware) GetDefaultUuid() string {
+	if x != nil {
+		return x.DefaultUuid
+	}
+	return ""
 }
 
 // VMCPU is a CPU as a guest sees it, according to QEMU.
@@ -382,7 +391,7 @@ var File_berth_v1_vm_hardware_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_hardware_proto_rawDesc = "" +
 	"\n" +
-	"\x1aberth/v1/vm_hardware.proto\x12\bberth.v1\"\xf5\x01\n" +
+	"\x1aberth/v1/vm_hardware.proto\x12\bberth.v1\"\x98\x02\n" +
 	"\n" +
 	"VMHardware\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12!\n" +
@@ -391,7 +400,8 @@ const file_berth_v1_vm_hardware_proto_rawDesc = "" +
 	"\x05accel\x18\x04 \x01(\tR\x05accel\x12!\n" +
 	"\x03cpu\x18\x05 \x01(\v2\x0f.berth.v1.VMCPUR\x03cpu\x12$\n" +
 	"\x0erewind_time_ms\x18\x06 \x01(\x03R\frewindTimeMs\x12&\n" +
-	"\x0fstarted_as_root\x18\a \x01(\bR\rstartedAsRoot\"^\n" +
+	"\x0fstarted_as_root\x18\a \x01(\bR\rstartedAsRoot\x12!\n" +
+	"\fdefault_uuid\x18\b \x01(\tR\vdefaultUuid\"^\n" +
 	"\x05VMCPU\x12\x16\n" +
 	"\x06vendor\x18\x01 \x01(\tR\x06vendor\x12\x1a\n" +
 	"\bfeatures\x18\x02 \x03(\tR\bfeatures\x12!\n" +
