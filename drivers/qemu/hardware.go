@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/vm/vmdefault"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -183,10 +184,14 @@ func (t *task) reportHardware(r *record) {
 }
 
 func (t *task) publishHardware(h machine.Hardware, startedAsRoot bool) {
+	var defaultUUID string
+	if id, err := identityOf(t.spec); err == nil { // otherwise the next boot reports the error
+		defaultUUID = vmdefault.UUID(id.ID)
+	}
 	t.watchers.change("", func(c *drivers.Condition) {
 		c.Hardware = &berthv1.VMHardware{
 			Version: h.Version, MachineType: h.Type, GenerationId: h.GenerationID, RewindTimeMs: h.RewindTimeMs, Accel: h.Accel,
-			Cpu: c.Hardware.GetCpu(), StartedAsRoot: startedAsRoot,
+			Cpu: c.Hardware.GetCpu(), StartedAsRoot: startedAsRoot, DefaultUuid: defaultUUID,
 		}
 	})
 }

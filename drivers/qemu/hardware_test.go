@@ -43,6 +43,11 @@ func (f *fixture) hardware(t *drivers.Task) *berthv1.VMHardware {
 	var generation struct{ GUID string }
 	f.must(mon.Run(f.ctx(), "qom-get", block{"path": "/machine", "property": "type"}, &class))
 	_ = mon.Run(f.ctx(), "query-vm-generation-id", nil, &generation) // fails without the device
+	var guest struct{ UUID string }
+	f.must(mon.Run(f.ctx(), "query-uuid", nil, &guest))
+	if reported := f.reported(t).GetDefaultUuid(); reported != guest.UUID {
+		f.Errorf("the guest has the UUID %s, but the driver reports %q", guest.UUID, reported)
+	}
 	h := f.reported(t).WithoutCPU()
 	if class != h.GetMachineType()+"-machine" || generation.GUID != h.GetGenerationId() {
 		f.Errorf("QEMU has %s and the generation %q, but the driver reports %v", class, generation.GUID, h)

@@ -27,14 +27,16 @@ func MAC(uuid, nic string) string {
 	return net.HardwareAddr(append([]byte{0x52}, h[:5]...)).String()
 }
 
-// restateIdentity treats the generated UUID and MAC addresses as omitted ones. A VM that has inherited its identity
-// from an earlier task or from a backup has values that only its host knows, so stating them remains a change.
+// restateIdentity treats the generated UUID and MAC addresses as omitted ones. A VM can inherit them from an earlier task
+// or from a backup, so only its host knows them.
 func (r Running) restateIdentity(c, next *berthv1.QemuConfig) {
-	uuid := UUID(r.TaskID)
-	if bootsFromVolume(c) {
-		uuid = UUID(r.Place)
+	uuid := r.Hardware.GetDefaultUuid()
+	if uuid == "" {
+		return
 	}
-	restate(&c.Uuid, next.GetUuid(), uuid)
+	if strings.EqualFold(cmp.Or(c.GetUuid(), uuid), cmp.Or(next.GetUuid(), uuid)) {
+		c.Uuid = next.GetUuid()
+	}
 	nics, nextNICs := r.nics(c), r.nics(next)
 	for _, nic := range nics {
 		i, mac := slices.IndexFunc(nextNICs, func(n *berthv1.QemuNic) bool { return n.GetName() == nic.GetName() }), MAC(uuid, nic.GetName())
@@ -53,13 +55,4 @@ func (r Running) nics(c *berthv1.QemuConfig) []*berthv1.QemuNic {
 		return []*berthv1.QemuNic{{Name: "default"}}
 	}
 	return c.GetNics()
-}
-
-// bootsFromVolume reports whether the VM's first disk is a volume. The root disk, if there is one, comes first.
-func bootsFromVolume(c *berthv1.QemuConfig) bool {
-	root := rootDisk(c)
-	if root == nil && c.GetImage() == "" && len(c.GetDisks()) > 0 {
-		root = c.GetDisks()[0]
-	}
-	return root.GetVolume() != ""
 }

@@ -33,9 +33,6 @@ type Running struct {
 	MemoryMiB uint64
 	// Networks are its tenant networks in order.
 	Networks []string
-	// Place and TaskID are those of its driver task. The first is the identity of a VM that boots from a volume, and the
-	// second that of any other.
-	Place, TaskID string
 }
 
 // Restate changes the config of a running VM to state or omit each default as next does. Only the settings that give

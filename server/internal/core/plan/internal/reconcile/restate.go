@@ -9,8 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/berthd/berth/internal/security/tenancy"
-	"github.com/berthd/berth/internal/storage/persist"
 	"github.com/berthd/berth/internal/vm/vmdefault"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -55,7 +53,7 @@ func (r *reconciler) vmDefaultsKey(g *berthv1.Group, a *berthv1.Alloc) string {
 			h := a.VMHardware(t.GetName())
 			key = append(key, fmt.Sprintf("%s %t %d %s", r.Node(a.GetNodeId()).GetArch(), h != nil, h.GetVersion(), h.GetMachineType()))
 			if statesIdentity(t) || statesIdentity(r.Version(a.GetJobVersion()).GroupNamed(g.GetName()).TaskNamed(t.GetName())) {
-				key = append(key, a.GetId())
+				key = append(key, h.GetDefaultUuid())
 			}
 		}
 	}
@@ -63,7 +61,7 @@ func (r *reconciler) vmDefaultsKey(g *berthv1.Group, a *berthv1.Alloc) string {
 }
 
 // statesIdentity reports whether a VM's task, which may be nil, sets a UUID or a MAC address. Their defaults differ
-// for each allocation.
+// for each VM.
 func statesIdentity(t *berthv1.Task) bool {
 	fields := t.GetConfig().GetFields()
 	return fields["uuid"] != nil || slices.ContainsFunc(fields["nics"].GetListValue().GetValues(), func(nic *structpb.Value) bool {
@@ -82,8 +80,6 @@ func (r *reconciler) withVMDefaults(old, next *berthv1.Group, a *berthv1.Alloc) 
 		}
 		vm := vmdefault.Running{
 			Arch: r.Node(a.GetNodeId()).GetArch(), Hardware: a.VMHardware(t.GetName()), MemoryMiB: t.GetResources().GetMemoryMib(),
-			Place:  persist.Place(tenancy.Scope(a.GetNamespace(), r.Job.GetNamespaceId()), a.GetJob(), a.GetGroup(), a.GetIndex(), t.GetName()),
-			TaskID: a.GetId() + "/" + t.GetName(),
 		}
 		for _, attach := range c.GetNetwork().GetAttachments() {
 			vm.Networks = append(vm.Networks, attach.GetNetwork())

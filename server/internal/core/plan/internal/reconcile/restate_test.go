@@ -86,7 +86,7 @@ func TestStatingWhatABatchVMHadKeepsItsResult(t *testing.T) {
 func TestStatingAGeneratedIdentityUpdatesInPlace(t *testing.T) {
 	type config = map[string]any
 	nat := func(name, mac string) config { return config{"nics": []any{config{"name": name, "mac": mac}}} }
-	for volume, identity := range map[string]string{"db.root": "shop@7/db/g.0/t", "": "a1/t"} {
+	for _, volume := range []string{"db.root", ""} {
 		job := func(version uint64, fields config) *berthv1.Job {
 			c, err := structpb.NewStruct(config{"image": "debian", "disks": []any{config{"name": "root", "volume": volume}}})
 			stated, err2 := structpb.NewStruct(fields)
@@ -96,12 +96,13 @@ func TestStatingAGeneratedIdentityUpdatesInPlace(t *testing.T) {
 			maps.Copy(c.Fields, stated.GetFields())
 			return &berthv1.Job{Name: "db", NamespaceId: "7", Version: version, Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: vmDriver, Config: c}}}}}
 		}
-		uuid, other := vmdefault.UUID(identity), vmdefault.UUID("other")
+		uuid, other := vmdefault.UUID("an earlier task"), vmdefault.UUID("other")
 		for _, tc := range []struct {
 			omitted, stated config
 			want            update
 		}{
 			{nil, config{"uuid": uuid}, inPlace},
+			{nil, config{"uuid": strings.ToUpper(uuid)}, inPlace},
 			{nil, nat("default", vmdefault.MAC(uuid, "default")), inPlace},
 			{nat("wan", ""), nat("wan", strings.ToUpper(vmdefault.MAC(uuid, "wan"))), inPlace},
 			{nil, config{"uuid": other}, replaced},
@@ -110,8 +111,10 @@ func TestStatingAGeneratedIdentityUpdatesInPlace(t *testing.T) {
 			for _, versions := range [][2]config{{tc.omitted, tc.stated}, {tc.stated, tc.omitted}} {
 				old, next := job(1, versions[0]), job(2, versions[1])
 				r := &reconciler{Input: Input{Job: next, Version: func(uint64) *berthv1.Job { return old }, Node: func(string) *berthv1.Node { return nil }}}
-				for index, want := range []update{tc.want, replaced} { // the second instance has another identity
+				for index, want := range []update{tc.want, replaced, replaced} {
+					reported := []string{uuid, vmdefault.UUID("the second instance"), ""}[index]
 					a := &berthv1.Alloc{Id: fmt.Sprint("a", index+1), Namespace: "shop", Job: "db", Group: "g", Index: uint32(index), JobVersion: 1}
+					a.Tasks = []*berthv1.TaskState{{Task: "t", Hardware: &berthv1.VMHardware{DefaultUuid: reported}}}
 					if got := r.step(&group{spec: next.GetGroups()[0]}, a).update; got != want {
 						t.Errorf("volume %q, instance %d, %v: got %v, want %v", volume, index, versions, got, want)
 					}
