@@ -103,14 +103,33 @@ test("advice names the console's controls, unless a command does more than they 
       "declare one, and run: berth vm nic set -n red db lan -security-group NAME",
       "declare one, and use “Edit” on the VM's page, under Networks",
     ],
+    ["see berth backup list -A", "see [the Backups page of all projects](/backups?namespace=*)"],
+    ["see berth backup list -A -target s3", "see [the Backups page of all projects](/backups?namespace=*)"],
+    ["see berth backup list volume/data", "see [the Backups page](/backups?namespace=red)"],
+    ["run berth job stop -purge -namespace shop web", "use “Purge” on [the page of job web](/jobs/shop/web)"],
+    [
+      "rename it with berth volume restore data NEW_NAME",
+      "rename it with “Restore” on [the Recycle bin page](/recycle?namespace=red)",
+    ],
+    [
+      "run berth var put -n default backups passphrase=@FILE",
+      "open [the Variables page (backups)](/variables?namespace=default)",
+    ],
+    [
+      "run berth node eligibility -enable h1 (it would fit)",
+      "use “Mark eligible” on [the page of node h1](/nodes?q=h1) (it would fit)",
+    ],
+    ["berth node status shows the cause", "the node's page shows the cause"],
+    [
+      "see berth describe -n shop load_balancer www",
+      "see [the page of load balancer www](/resources/load_balancer/shop/www)",
+    ],
   ])
     expect(word(advice)).toBe(worded);
   for (const advice of [
-    "see berth backup list -A",
-    "see berth backup list volume/data",
     "delete it with berth volume delete -purge",
-    "rename it with berth volume restore data NEW_NAME",
-    "run berth var put -n default backups passphrase=@FILE",
+    "run berth alloc stop -force 1f2e",
+    "replace it with berth var put -force",
     "run berth volume restore data ",
     "repeat berth vm import",
   ])

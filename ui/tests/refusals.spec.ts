@@ -148,12 +148,12 @@ test("a next step or a status names the console's page for its command", async (
   const problems = [
     problem("a", "berth vm status -n shop a"),
     problem("b", "berth job start -n shop b"),
-    problem("c", "berth peer list"),
+    problem("c", "berth server list"),
   ];
   await page.route("**/v1/problems*", (route) => route.fulfill({ json: { problems } }));
   await page.goto("problems");
   await expect(page.getByRole("link", { name: "Open VM a" })).toHaveAttribute("href", "/ui/vms/shop/a");
-  await expect(card(page, "Problems").locator("code")).toHaveText(["berth peer list"]);
+  await expect(card(page, "Problems").locator("code")).toHaveText(["berth server list"]);
   await expect(page.getByRole("cell", { name: "use “Start” on the page of job b" }).getByRole("link")).toHaveAttribute(
     "href",
     "/ui/jobs/shop/b",

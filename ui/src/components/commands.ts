@@ -1,97 +1,67 @@
-// The server's advice names CLI commands. This file has the console's pages and buttons that do the same.
-import { jobUrl, packUrl, vmUrl, volumeUrl } from "../routes";
+// The server's advice names CLI commands. This file replaces them with the console's pages and buttons.
+import { equivalents, type Part } from "./equivalents";
 
-/** Part is a piece of advice, which may be a link. */
-export interface Part {
-  text: string;
-  href?: string;
-}
+export type { Part };
 
-/** Page names a page and links to it, as far as a command's namespace and object are known. */
-type Page = (namespace?: string, name?: string) => Part;
+/** prose matches the words with which a sentence continues after a command. They are not values. */
+const prose = "(?:and|as|brings|first|for|if|in|lists|on|or|prints|removes|shows|to|which|with)(?![\\w.[/=-]*[\\w\\]])";
 
-const object =
-  (noun: string, url: (namespace: string, name: string) => string): Page =>
-  (namespace, name) =>
-    name
-      ? { text: `the page of ${noun} ${name}`, href: namespace && url(namespace, name) }
-      : { text: `the ${noun}'s page` };
+const name = `(?!${prose})[a-z0-9](?:[\\w.[\\]-]*[\\w\\]])?`;
+const value = `(?!${prose})(?:[\\w@](?:[^\\s,;)]*[\\w\\]])?(?:\\.\\.\\.)?|\\.\\.\\.)`;
+const namespaceFlag = / -(?:A(?![\w-])|(?:n|namespace) (?:'\*'|[\w.-]*\w))/;
 
-const list =
-  (title: string, path: string): Page =>
-  (namespace, name) => ({
-    text: `the ${title} page${name ? ` (${name})` : ""}`,
-    href: namespace ? `${path}?${new URLSearchParams({ namespace })}` : path,
+/** patternOf returns the expression for a usage. It captures the operands, and permits a namespace after any word. */
+function patternOf(usage: string) {
+  const namespace = `(?:${namespaceFlag.source})?`;
+  const words = usage.split(" ").map((word) => {
+    const bare = word.replace(/^\[|\]$/g, "");
+    const text = ["NAME", "KIND"].includes(bare)
+      ? `(${name})`
+      : bare.replace(/[A-Z_]{2,}/g, (placeholder) => (placeholder === "KEY" ? "\\w+" : value));
+    return `${word.startsWith("[") ? "(?:" : ""} ${text}(?![\\w=/-])${namespace}${word.endsWith("]") ? ")?" : ""}`;
   });
-
-const [job, vm, volume] = [object("job", jobUrl), object("VM", vmUrl), object("volume", volumeUrl)];
-const [images, catalogue] = [list("Images", "/images"), list("image catalogue", "/images/catalogue")];
-const [volumes, bin] = [list("Volumes", "/volumes"), list("Recycle bin", "/recycle")];
-
-interface Equivalent {
-  page: Page;
-  button?: string;
-  /** named is set if the word after the command and its namespace is an object's name. */
-  named?: boolean;
+  return new RegExp(`^berth${words.join("")}`);
 }
 
-const equivalents: Record<string, Equivalent> = {
-  "backup list": { page: list("Backups", "/backups") },
-  explain: { page: job, named: true },
-  "image catalogue": { page: catalogue },
-  "image download": { page: catalogue, button: "Download", named: true },
-  "image import": { page: images, button: "Upload" },
-  "image list": { page: images },
-  "job start": { page: job, button: "Start", named: true },
-  "job stop": { page: job, button: "Stop", named: true },
-  "pack status": { page: object("pack", packUrl), named: true },
-  "recycle delete": { page: (namespace) => bin(namespace), button: "Delete", named: true }, // the page shows no IDs
-  "recycle list": { page: bin },
-  "recycle restore": { page: (namespace) => bin(namespace), button: "Restore", named: true },
-  status: { page: job, named: true },
-  stop: { page: job, button: "Stop", named: true },
-  "var put": { page: list("Variables", "/variables"), named: true },
-  "vm delete": { page: vm, button: "Delete", named: true },
-  "vm list": { page: list("VMs", "/vms") },
-  "vm nic set": { page: () => ({ text: "the VM's page, under Networks" }), button: "Edit", named: true }, // the VM may not exist yet
-  "vm start": { page: vm, button: "Start", named: true },
-  "vm status": { page: vm, named: true },
-  "volume create": { page: volumes, button: "Create", named: true },
-  "volume delete": { page: volumes, button: "Delete", named: true },
-  "volume delete-files": { page: volume, button: "Delete files", named: true },
-  "volume list": { page: volumes },
-  "volume resize": { page: volume, button: "Grow", named: true },
-  "volume restore": { page: bin, button: "Restore", named: true },
-  "volume status": { page: volume, named: true },
-};
+const usages = Object.entries(equivalents).map(([usage, equivalent]) => ({ pattern: patternOf(usage), ...equivalent }));
 
-/** mention matches a command with its namespace, and with the word that introduces it. */
-const mention = new RegExp(
-  `(?:^|(?<= )(run:? |with )|(?<= ))berth (${Object.keys(equivalents).join("|")})(?![\\w-])(?: -(?:n|namespace) ([\\w.-]*\\w))?`,
-  "g",
-);
-
-/** objectName matches a name, and the placeholders for what the console's form asks for. */
-const objectName = /^ (\w(?:[\w.[\]-]*[\w\]])?)(?: KEY=VALUE\.\.\.| \S+ -security-group NAME)?/;
+/** mention matches the start of a command, after the word that introduces it. */
+const mention = /(?:^|(?<= ))(run:? |with:? )?(?=berth )/g;
 
 /** moreArguments matches a flag, a placeholder or a qualified name. A final space precedes a remedy's setting. */
 const moreArguments = /^(?:[/@]| (?:-|[A-Z_]{2,}\b|\w+[/=]|$))/;
 
+/** match returns the equivalent of the command at the start of a text, if it covers all the command's arguments. */
+function match(text: string) {
+  for (const { pattern, page, button } of usages) {
+    const [command, ...operands] = pattern.exec(text) ?? [];
+    if (command && !moreArguments.test(text.slice(command.length))) return { command, operands, page, button };
+  }
+  return undefined;
+}
+
+/** namespaceIn returns the namespace that a command specifies, or "*" for all. */
+function namespaceIn(command: string) {
+  const word = namespaceFlag.exec(command)?.[0].split(" ").at(-1);
+  return word === "-A" || word === "'*'" ? "*" : word;
+}
+
 /**
  * wordCommands replaces the commands in a text with the console's pages and buttons. `namespace` applies to commands
- * that specify none. A command with further arguments stays, because the console's control may not do the same.
+ * that specify none. A command stays if it does something that only the CLI can do.
  */
 export function wordCommands(text: string, namespace?: string): Part[] {
   const parts: Part[] = [];
   let done = 0;
-  for (const { 0: whole, 1: lead, 2: command, 3: specified, index } of text.matchAll(mention)) {
-    const { page, button, named } = equivalents[command!]!;
-    const name = named ? objectName.exec(text.slice(index + whole.length)) : null;
-    const end = index + whole.length + (name?.[0].length ?? 0);
-    if (index < done || moreArguments.test(text.slice(end))) continue;
-    const verb = lead === "with " ? (button ? "with " : "on ") : lead || index === 0 ? (button ? "use " : "open ") : "";
+  for (const { 1: lead = "", index } of text.matchAll(mention)) {
+    const found = index >= done && match(text.slice(index + lead.length));
+    if (!found) continue;
+    const { command, operands, page, button } = found;
+    const end = index + lead.length + command.length;
+    const imperative = lead !== "" || (index === 0 && !/^ (?:lists|prints|shows)\b/.test(text.slice(end)));
+    const verb = lead.startsWith("with") ? (button ? "with " : "on ") : imperative ? (button ? "use " : "open ") : "";
     parts.push({ text: text.slice(done, index) + verb + (button ? `“${button}” on ` : "") });
-    parts.push(page(specified ?? namespace, name?.[1]));
+    parts.push(page(namespaceIn(command) ?? namespace, ...operands));
     done = end;
   }
   return [...parts, { text: text.slice(done) }];
