@@ -163,5 +163,12 @@ func findVolume(view *state.View, namespace, name, node string) (*berthv1.Volume
 	case node != "":
 		return nil, problem.New(problem.NotFound, "node", "node %q has no volume %q in namespace %q", node, name, namespace).WithRemedy("see %s", problem.Command("berth volume list"))
 	}
+	for v := range view.Volumes(namespace) {
+		if volumerules.Deleted(v) && volumerules.Name(v) == name && v.GetStatus() != berthv1.Volume_deleting {
+			return nil, problem.New(problem.NotFound, "name", "volume %q is in the recycle bin of namespace %q", name, namespace).
+				WithRemedy("restore it with %s %s, or destroy it with %s %.8s",
+					problem.Command("berth volume restore"), name, problem.Command("berth recycle delete"), v.GetState().GetId())
+		}
+	}
 	return nil, problem.New(problem.NotFound, "name", "volume %q does not exist in namespace %q", name, namespace).WithRemedy("see %s", problem.Command("berth volume list"))
 }
