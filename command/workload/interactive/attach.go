@@ -54,7 +54,8 @@ func (s *session) attach(parent context.Context, o *options) error {
 	if s.restarts > 0 {
 		s.Note("The session restarted %s ago, and lost its processes and its files outside volumes and shared directories.", ui.Age(time.Since(s.alloc.GetCreateTime().AsTime())))
 	}
-	t := &streams{App: s.App, terminal: o.terminal, input: readChunks(ctx, in)}
+	results := &downloads{pending: o.download}
+	t := &streams{App: s.App, terminal: o.terminal, input: readChunks(ctx, in), onExit: func() error { return s.download(ctx, results) }}
 	t.position.Resume = o.name == "" && o.prefix != "" // the creator of an ephemeral session needs all output
 	end, err := t.attach(ctx, conn)
 	for errors.Is(err, errLost) && ctx.Err() == nil {
@@ -81,11 +82,11 @@ func (s *session) attach(parent context.Context, o *options) error {
 		s.exited = true // the job is now the other client's
 		return problem.New(problem.Conflict, name, "another client has attached to the session")
 	}
-	return s.finish(ctx, end)
+	return s.finish(ctx, end, problem.Join(problem.Conflict, "some results were not downloaded", results.failed))
 }
 
-// finish explains an exit that the command did not choose.
-func (s *session) finish(ctx context.Context, end tasktool.End) error {
+// finish explains an exit that the command did not choose. The command's failure takes precedence over that of a download.
+func (s *session) finish(ctx context.Context, end tasktool.End, downloadErr error) error {
 	s.exited = !end.Stopped // a preempted job would return to the queue
 	// A named session is awaited, so that its name is free for the next command.
 	if end.Stopped || end.Code == 128+uint32(syscall.SIGKILL) || !s.job.GetSession().GetEphemeral() {
@@ -96,9 +97,9 @@ func (s *session) finish(ctx context.Context, end tasktool.End) error {
 		}
 	}
 	if end.Code != 0 {
-		return &cli.ExitStatus{Code: int(min(end.Code, 255))}
+		return &cli.ExitStatus{Code: int(min(end.Code, 255)), Err: downloadErr}
 	}
-	return nil
+	return downloadErr
 }
 
 func (s *session) task() Task {
@@ -132,6 +133,8 @@ type streams struct {
 	terminal bool
 	input    <-chan []byte
 	position tasktool.Attach
+	// onExit runs after the command has exited, while the task still exists. Its only error is errLost.
+	onExit func() error
 }
 
 // readChunks returns a channel with the data of r, which is closed at its end. The reader may outlive ctx.
@@ -220,6 +223,10 @@ func (t *streams) relay(channel ssh.Channel, requests <-chan *ssh.Request, sizes
 		case r.Type == tasktool.EndRequest && ssh.Unmarshal(r.Payload, end) == nil:
 			if err = nil; !end.Replaced {
 				output.Wait()
+				if err = t.onExit(); err != nil {
+					_ = channel.Close()
+					continue // without a reply, the session waits for another connection
+				}
 			}
 		}
 		_ = r.Reply(true, nil)

@@ -55,6 +55,7 @@ func ExtendRun(a *cli.App, cmd *cobra.Command) *cobra.Command {
 	specFlags, commandFlags := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
 	specFlags.AddFlagSet(cmd.Flags())
 	o.register(commandFlags)
+	commandFlags.StringArrayVar(&o.download, "download", nil, "when the command exits, copy this `path` to the working directory here; repeatable")
 	commandFlags.VisitAll(func(f *pflag.Flag) { f.Usage = "with -- COMMAND: " + f.Usage })
 	cmd.Flags().AddFlagSet(commandFlags)
 	isCommand := func(args []string) bool {
@@ -81,9 +82,10 @@ func ExtendRun(a *cli.App, cmd *cobra.Command) *cobra.Command {
 	}
 	cmd.Short = "Submit a job spec and watch it start, or run one command"
 	cmd.Long += "\nWith `-- COMMAND` instead of FILE, waits in the queue, runs the command, streams its output and exits with its exit code. " +
-		"Ctrl-C stops the command, and so does a connection that is lost for 30s."
+		"Ctrl-C stops the command, and so does a connection that is lost for 30s. " +
+		"-download also runs after a failure, and replaces local files of the same names. A relative path starts at the command's working directory."
 	cmd.Example = "  berth run web.hcl\n  berth run -var version=1.4 -wait 5m web.hcl\n  berth run -follow report.hcl > report.txt\n" +
-		"  berth run -gpus 1 -image registry.example/torch:2 -upload -- python train.py"
+		"  berth run -gpus 1 -image registry.example/torch:2 -upload -download checkpoints -- python train.py"
 	return cmd
 }
 

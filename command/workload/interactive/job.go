@@ -31,7 +31,7 @@ type options struct {
 	gpus                   float64
 	cpus, memory, disk     string
 	image, login, pool     string
-	volumes, env           []string
+	volumes, env, download []string
 	timeLimit, idleTimeout time.Duration
 	upload, detach         bool
 	name                   string

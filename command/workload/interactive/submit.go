@@ -44,6 +44,9 @@ func (o *options) runOnce(ctx context.Context, a *cli.App) error {
 	if err == nil && o.upload {
 		err = checkUpload(job.GetGroups()[0].GetDiskMib() << 20)
 	}
+	if err == nil {
+		err = checkDownloads(o.download)
+	}
 	if err != nil {
 		return err
 	}
