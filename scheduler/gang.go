@@ -125,13 +125,18 @@ type domainChoice struct {
 func (f *Fleet) domainCombinations(asks []*Ask) [][]*Ask {
 	choices := f.domainChoices(asks)
 	if rule := f.requiredLocality(asks); rule != nil && rule.MaxDomains == 1 {
-		choice := domainChoice{attribute: levelAttributes[rule.Level]}
-		for i := range asks {
-			choice.asks = append(choice.asks, i)
-		}
-		choices = slices.Insert(choices, 0, choice)
+		choices = slices.Insert(choices, 0, rule.choiceFor(asks))
 	}
 	return f.combinations(asks, choices)
+}
+
+// choiceFor returns the choice of one domain of the locality's level for all asks.
+func (l *locality) choiceFor(asks []*Ask) domainChoice {
+	choice := domainChoice{attribute: levelAttributes[l.Level]}
+	for i := range asks {
+		choice.asks = append(choice.asks, i)
+	}
+	return choice
 }
 
 // combinations returns a copy of the asks for each possible combination of the choices' domains.

@@ -6,10 +6,19 @@ import (
 	"sort"
 )
 
-// byThreshold plans for a gang whose locality spans several domains, which a search for one instance after another
-// would not meet. It finds the shortest list of the cheapest victims with which the gang fits, and keeps those on the
-// gang's nodes.
-func (s *gangSearch) byThreshold(asks []*Ask) *gangPlan {
+// acrossDomains plans for a gang whose locality spans several domains, which a search for one instance after another
+// would not meet.
+func (s *gangSearch) acrossDomains(asks []*Ask, rule *locality) *gangPlan {
+	plan, overBudget := s.byThreshold(asks)
+	if !plan.found && overBudget {
+		return s.bySegments(asks, rule)
+	}
+	return plan
+}
+
+// byThreshold finds the shortest list of the cheapest victims with which the gang fits, and keeps those on the gang's
+// nodes. overBudget is set if a budget kept candidates off the list.
+func (s *gangSearch) byThreshold(asks []*Ask) (plan *gangPlan, overBudget bool) {
 	t, mark := s.t, len(s.t.steps)
 	defer t.undoTo(mark)
 	own := s.freeQuota(asks, &s.policy)
@@ -19,7 +28,11 @@ func (s *gangSearch) byThreshold(asks []*Ask) *gangPlan {
 	holders := s.holders(asks, func(h *Holder) bool { return t.mayPreempt(&s.policy, h) })
 	slices.SortFunc(holders, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.cost(), b.cost()), youngestFirst(&a, &b)) })
 	budget := t.newBudget(&s.policy, t.scarceFor(asks))
-	units := slices.DeleteFunc(t.unitsOf(holders), func(u victimUnit) bool { return !budget.charge(u) })
+	units := slices.DeleteFunc(t.unitsOf(holders), func(u victimUnit) bool {
+		refused := !budget.charge(u)
+		overBudget = overBudget || refused
+		return refused
+	})
 	marks := []int{len(t.steps)} // the trial's length after each eviction
 	evictFirst := func(n int) {
 		for len(marks) <= n {
@@ -34,7 +47,7 @@ func (s *gangSearch) byThreshold(asks []*Ask) *gangPlan {
 		return t.f.fitsAll(asks)
 	})
 	if n > len(units) {
-		return &gangPlan{asks: asks}
+		return &gangPlan{asks: asks}, overBudget
 	}
 	evictFirst(n)
 	placed, _ := t.f.placeTogether(asks)
@@ -46,5 +59,5 @@ func (s *gangSearch) byThreshold(asks []*Ask) *gangPlan {
 	elsewhere := func(u victimUnit) bool {
 		return !slices.ContainsFunc(u, func(h Holder) bool { return nodes[h.Alloc.GetNodeId()] })
 	}
-	return newGangPlan(asks, append(forQuota, slices.DeleteFunc(units[:n], elsewhere)...))
+	return newGangPlan(asks, append(forQuota, slices.DeleteFunc(units[:n], elsewhere)...)), overBudget
 }

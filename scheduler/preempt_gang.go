@@ -83,7 +83,7 @@ func (t *Trial) preemptAll(asks []*Ask, r preemptPolicy, effort searchEffort) ([
 	for _, confined := range t.f.domainCombinations(asks) {
 		plan := s.greedy(confined, nodeSearch{policy: r})
 		if rule := t.f.requiredLocality(asks); !plan.found && rule != nil && rule.MaxDomains != 1 {
-			plan = s.byThreshold(confined)
+			plan = s.acrossDomains(confined, rule)
 		}
 		plans = append(plans, plan)
 		if s.consider(plan); plan.found && len(plan.units) == 0 {
@@ -158,34 +158,46 @@ func (s *gangSearch) removeStopping(asks []*Ask) []Holder {
 
 // greedy frees quota, and then finds the cheapest victims for one instance after another.
 func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
-	t, mark, failed := s.t, len(s.t.steps), &gangPlan{asks: asks}
+	t, mark := s.t, len(s.t.steps)
 	defer t.undoTo(mark)
 	victims := s.freeQuota(asks, &node.policy)
 	for _, ask := range slices.SortedStableFunc(slices.Values(asks), compareAsks) {
-		var ways []Way
-		for _, p := range t.Place(ask) {
-			ways = append(ways, Way{NodeID: p.NodeID})
-		}
-		rest := ask.remaining(ways)
-		if allowed, _ := t.f.instancesInQuota(rest); allowed < rest.wanted() {
-			return failed
-		}
-		if rest.wanted() == 0 {
-			continue
-		}
-		more, ok := t.victimsFor(rest, node)
+		more, ok := t.makeRoom(ask, node)
 		if !ok {
-			return failed
+			return &gangPlan{asks: asks}
 		}
 		victims = append(victims, more...)
 	}
-	// PlaceGang does not know the nodes chosen above, so check that it finds a placement.
 	t.undoTo(mark)
+	return s.verify(asks, victims)
+}
+
+// verify returns a plan with the victims. PlaceGang does not know the nodes that they were chosen for, so the plan
+// fails if it finds no placement.
+func (s *gangSearch) verify(asks []*Ask, victims []Holder) *gangPlan {
+	t := s.t
+	defer t.undoTo(len(t.steps))
 	units := t.unitsOf(victims)
 	if t.evict(victims); !t.f.fitsAll(asks) {
-		return failed
+		return &gangPlan{asks: asks}
 	}
 	return newGangPlan(asks, units)
+}
+
+// makeRoom places the instances of the ask that fit, and preempts for the others. It reports whether all are placed.
+func (t *Trial) makeRoom(ask *Ask, node nodeSearch) (victims []Holder, ok bool) {
+	var ways []Way
+	for _, p := range t.Place(ask) {
+		ways = append(ways, Way{NodeID: p.NodeID})
+	}
+	rest := ask.remaining(ways)
+	if allowed, _ := t.f.instancesInQuota(rest); allowed < rest.wanted() {
+		return nil, false
+	}
+	if rest.wanted() == 0 {
+		return nil, true
+	}
+	return t.victimsFor(rest, node)
 }
 
 // victimsFor preempts for one instance of the ask after another. It reports whether all are placed.
