@@ -82,7 +82,7 @@ func (f *Fleet) Free(nodeID string) Use {
 // Shape returns a key that is equal for groups with the same static checks, resource needs and locality.
 // It does not cover constraints between instances, such as distinct_hosts.
 func (g *Group) Shape() string {
-	return fmt.Sprintf("%q %q %v", g.checks.key, g.shape.Key, g.locality)
+	return fmt.Sprintf("%q %q %v %t", g.checks.key, g.shape.Key, g.locality, g.patience > 0)
 }
 
 // CanEverFit reports whether a job could start if the available nodes were empty and no quota

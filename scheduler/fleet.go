@@ -34,10 +34,12 @@ type Fleet struct {
 	quotas   Ledger
 	// holds maps a slot to the holds on that node.
 	holds map[int32][]*nodeHold
-	// steered lists the installed holds that keep their gangs in one domain.
-	steered  []*Hold
-	capacity fleetCapacity
-	empty    emptyFleet
+	// claims lists the installed holds of HoldWays.
+	claims []*Hold
+	// holdersOn is nil until SetHolders.
+	holdersOn func(nodeID string) []Holder
+	capacity  fleetCapacity
+	empty     emptyFleet
 
 	// changes counts the static changes to nodes: all changes other than to their usage. changeLog
 	// lists the slots of the recent changes. Cached views and columns are updated from changeLog.

@@ -1,19 +1,23 @@
 package scheduler
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// PlaceGang places all asks or none, in the smallest part of the network that has room for them. Unplaced lists only
-// the asks that failed.
+// PlaceGang places all asks or none, in the smallest part of the network that has room for them. It places none while
+// the gang waits for a smaller part; see SetHolders. Unplaced lists only the asks that failed.
 func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
-	rule := cmp.Or(f.requiredLocality(asks), f.steeredLocality(asks))
+	rule := f.requiredLocality(asks)
 	if rule != nil || f.prefersLocality(asks) {
-		if placed := f.placeClose(asks, rule); placed != nil {
+		patient := f.isPatient(asks)
+		placed := f.placeClose(asks, rule)
+		if placed != nil && patient {
+			return f.keepIfClose(asks, placed)
+		}
+		if placed != nil {
 			return placed, nil
 		}
 	}

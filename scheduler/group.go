@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/internal/security/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -46,8 +47,9 @@ type Group struct {
 	onePerValue        bool // a limit permits only one instance per value
 	domains            [2]partitionKey
 	siblings           []GroupKey
-	avoidSelf          bool      // prefer nodes without an instance of the group
-	locality           *locality // nil without a requirement
+	avoidSelf          bool          // prefer nodes without an instance of the group
+	locality           *locality     // nil without a requirement
+	patience           time.Duration // see patienceOf
 	req                *fit.Request
 	shape              index.Shape
 	// hash is the key in Fleet.groupCache.
@@ -120,7 +122,7 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	if err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
-	g.shape = index.ShapeOf(g.req)
+	g.shape, g.patience = index.ShapeOf(g.req), patienceOf(g)
 	g.hash = hashString(g.Key.Namespace) ^ hashString(g.Key.Job)*3 ^ hashString(g.Key.Group)*5 ^ hashString(g.checks.key)
 	g.compileColocated()
 	g.compileDomains()

@@ -21,8 +21,8 @@ type Hold struct {
 	// inherited is set if the hold replaced an earlier hold for which Progressed reported true.
 	inherited bool
 	planned   time.Time
-	// steered is nil unless the hold keeps a gang without a requirement in one domain.
-	steered *locality
+	// claim is set if the job has preempted the blocking allocations.
+	claim bool
 }
 
 // CopyTo installs a copy of the hold on another fleet with the same allocations, and returns the
@@ -31,7 +31,7 @@ func (h *Hold) CopyTo(f *Fleet) *Hold {
 	if h == nil {
 		return nil
 	}
-	c := &Hold{f: f, asks: h.asks, inherited: h.inherited, planned: h.planned, steered: h.steered}
+	c := &Hold{f: f, asks: h.asks, inherited: h.inherited, planned: h.planned, claim: h.claim}
 	for _, n := range h.nodes {
 		if slot := f.Slot(n.id); slot != noSlot && n.installed() {
 			blockers := make(map[string]*blocker, len(n.blockers))
@@ -46,8 +46,8 @@ func (h *Hold) CopyTo(f *Fleet) *Hold {
 }
 
 func (h *Hold) install() {
-	if h != nil && h.steered != nil {
-		h.f.steered = append(h.f.steered, h)
+	if h != nil && h.claim {
+		h.f.claims = append(h.f.claims, h)
 	}
 	for _, n := range h.parts() {
 		h.f.holds[n.slot] = append(h.f.holds[n.slot], n)
@@ -65,8 +65,8 @@ func (h *Hold) parts() []*nodeHold {
 
 // Release returns the held capacity to the fleet. Further calls have no effect.
 func (h *Hold) Release() {
-	if h != nil && h.steered != nil {
-		h.f.steered = slices.DeleteFunc(h.f.steered, func(o *Hold) bool { return o == h })
+	if h != nil && h.claim {
+		h.f.claims = slices.DeleteFunc(h.f.claims, func(o *Hold) bool { return o == h })
 	}
 	for _, n := range h.parts() {
 		if !n.installed() {

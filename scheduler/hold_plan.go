@@ -32,6 +32,7 @@ func (f *Fleet) HoldWays(asks []*Ask, ways []Way, now time.Time) *Hold {
 		return nil
 	}
 	h := f.newHold(asks, ways, now)
+	h.claim = true
 	for b := range h.blockers {
 		b.deadline = now // victims stop immediately, so there is no time to backfill
 	}
@@ -63,9 +64,14 @@ func (f *Fleet) RenewHold(h *Hold, holdersOn func(nodeID string) []Holder, now t
 	return next
 }
 
+// planHold plans within the domain that a gang waits for, if there is one.
 func (f *Fleet) planHold(asks []*Ask, holdersOn func(nodeID string) []Holder, now time.Time) *Hold {
-	plan := func(asks []*Ask) *Hold { return f.earliestHold(asks, holdersOn, now) }
-	return f.steer(plan(asks), plan)
+	if f.isPatient(asks) {
+		if rule := f.awaitedLocality(asks, nil); rule != nil {
+			asks = withRule(asks, rule)
+		}
+	}
+	return f.earliestHold(asks, holdersOn, now)
 }
 
 // earliestHold plans a hold with the preemption search. It replaces each allocation's priority with

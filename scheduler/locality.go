@@ -29,7 +29,7 @@ type locality struct {
 	subtree.Rule
 	// wait is how long the requirement lasts. 0: forever.
 	wait time.Duration
-	// preferred is set if the scheduler chose the rule; see Fleet.steer.
+	// preferred is set if the scheduler chose the rule; see Fleet.awaitedLocality.
 	preferred bool
 }
 
@@ -48,20 +48,12 @@ func compileLocality(l *berthv1.Locality) (*locality, error) {
 	return &locality{Rule: rule, wait: l.GetWait().AsDuration()}, nil
 }
 
-// LocalityWait returns how long a job waits for the group's locality before it uses Relaxed, or 0 if it never does.
-func (g *Group) LocalityWait() time.Duration {
-	if g.locality == nil {
-		return 0
-	}
-	return g.locality.wait
-}
-
-// Relaxed returns the group without its locality requirement.
+// Relaxed returns the group without its locality requirement, and without its wait for one domain.
 func (g *Group) Relaxed() *Group { return g.withLocality(nil) }
 
 func (g *Group) withLocality(l *locality) *Group {
 	c := *g
-	c.locality = l
+	c.locality, c.patience = l, 0
 	return &c
 }
 
@@ -124,7 +116,8 @@ func (f *Fleet) explainLocality(asks []*Ask, l *locality, anywhere []Placement) 
 	remedy := "without its locality requirement, the gang would start now"
 	switch {
 	case l.preferred:
-		remedy = "the gang would start now with a locality that allows more domains"
+		remedy = fmt.Sprintf("the gang waits at most %d min for that; with a locality that allows more domains, it would start now",
+			(asks[0].Group.patience+time.Minute-1)/time.Minute)
 	case col.inUse == 0:
 		detail = fmt.Sprintf("no node has a known %s, which the gang's locality requires", domainNouns[l.Level][0])
 	case !spanned[0]:

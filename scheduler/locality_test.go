@@ -1,7 +1,6 @@
 package scheduler
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"math/bits"
@@ -9,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
@@ -183,35 +181,6 @@ func TestHoldsAndPreemptionMeetTheLocality(t *testing.T) {
 		}
 		if slices.Sort(victims); strings.Join(victims, " ") != want {
 			t.Errorf("%s: the victims are %q, want %q", spec, victims, want)
-		}
-	}
-}
-
-func TestWaitingGangIsSteeredIntoOneSwitch(t *testing.T) {
-	for limit, want := range map[time.Duration]string{0: "ab", 10 * time.Minute: "ab", time.Hour: "aa"} {
-		c := newTree(t, "s/a:2", "s/b:2")
-		for node, seconds := range map[string]int{"a0": 10, "a1": 600, "b0": 20, "b1": 9000} {
-			c.mustStart(fmt.Sprintf("%s mem=400 nodes=%[1]s runs=%d prio=1", node, seconds))
-		}
-		asks := c.gang("count=2")
-		asks[0].Group.job.MaxRunTime = durationpb.New(limit)
-		h, got := c.f.HoldCapacity(asks, c.on, epoch), ""
-		for _, node := range []string{"a0", "b0", "a1"} {
-			c.exit(node)
-			h.Suspend(func() { got = cmp.Or(got, c.switchesOf(asks)) })
-			if node != "b0" || got != "" {
-				continue
-			}
-			trial := NewTrial(c.f, c.on, nil)
-			h.Suspend(func() {
-				if _, preempts := trial.PreemptGang(asks, 50); preempts {
-					t.Error("the gang preempts although it fits")
-				}
-				trial.Undo()
-			})
-		}
-		if h.Release(); got != want || len(c.f.steered) > 0 {
-			t.Errorf("with a limit of %s: got %q, want %q", limit, got, want)
 		}
 	}
 }

@@ -41,11 +41,16 @@ type simulation struct {
 
 func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 	s := &simulation{cfg: cfg, fleet: cfg.Fleet, visit: visit, now: cfg.Now, queue: newQueue(), allocations: newAllocations()}
+	s.fleet.SetHolders(s.holdersOn)
 	s.initShares()
 	s.reserve()
 	entries := make([]*entry, len(cfg.Jobs))
 	for i := range cfg.Jobs {
 		j := &cfg.Jobs[i]
+		if j.Relaxed != nil && !s.fleet.MayRelax(j.Asks[0].Group) {
+			j = new(*j)
+			j.Relaxed = nil
+		}
 		entries[i] = &entry{Job: j, index: i, asks: j.Asks, shapeID: j.Shape, seq: j.Seq, backlog: j.Backlog, account: s.accountOf(j.Namespace, j.User)}
 		s.lastSeq = max(s.lastSeq, j.Seq)
 	}

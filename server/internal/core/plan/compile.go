@@ -18,11 +18,11 @@ func compileGroup(view *state.View, spec *berthv1.Job, group *berthv1.Group, ran
 	return scheduler.CompileWith(spec, group, scheduler.Options{Physical: physicalNetworks(view, spec.GetNamespace(), group), VMCPURatio: vmCPURatio(view, spec, group)})
 }
 
-// relaxLocality wraps a compiler, so that a gang loses its locality requirement once the job has waited long enough.
+// relaxLocality wraps a compiler, so that a gang stops waiting for its locality once the job has waited long enough.
 func (l *Loop) relaxLocality(j *job, now time.Time, compile func(*reconcile.Ask) (*scheduler.Group, error)) func(*reconcile.Ask) (*scheduler.Group, error) {
 	return func(a *reconcile.Ask) (*scheduler.Group, error) {
 		g, err := compile(a)
-		if err != nil || g.LocalityWait() == 0 {
+		if err != nil || !l.fleet.MayRelax(g) {
 			return g, err
 		}
 		since := now

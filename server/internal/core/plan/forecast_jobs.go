@@ -129,7 +129,7 @@ func (m *model) add(spec *berthv1.Job, w waitingAsks) int {
 // withoutLocality returns a copy of a job's asks that requires no locality, or nil if they have none.
 func withoutLocality(spec *berthv1.Job, asks []*scheduler.Ask) (relaxed []*scheduler.Ask) {
 	for _, ask := range asks {
-		if spec.LocalityOf(spec.GroupNamed(ask.Group.Key.Group)) == nil {
+		if spec.LocalityOf(spec.GroupNamed(ask.Group.Key.Group)) == nil && ask.Group.LocalityWait() == 0 {
 			return nil
 		}
 		relaxed = append(relaxed, &scheduler.Ask{Group: ask.Group.Relaxed(), Count: ask.Count, Penalised: ask.Penalised, Silent: true})

@@ -86,7 +86,7 @@ func (q *whatIf) withChange(ctx context.Context, change func(cfg *simulator.Conf
 func (q *whatIf) dropLocality(cfg *simulator.Config, i int) bool {
 	j := &cfg.Jobs[i]
 	relaxed := withoutLocality(q.specs[i], j.Asks)
-	if relaxed == nil {
+	if spec := q.specs[i]; relaxed == nil || spec.LocalityOf(spec.GroupNamed(j.Asks[0].Group.Key.Group)) == nil {
 		return false
 	}
 	if j.Asks, j.Relaxed, j.Shape = relaxed, nil, ""; cfg.Head != nil && cfg.Head.Job == i {

@@ -1,0 +1,37 @@
+package plan
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/internal/workload/runtimes"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Each of two switches has one free node, and one that is busy for hours.
+func TestGangThatFitsOnlySplitWaitsAsLongAsItsLimit(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		for i := range 4 {
+			c.node(fmt.Sprint("n", i), 1000, 1024, func(n *berthv1.Node) { n.Meta = map[string]string{"switch": fmt.Sprint("s", i%2)} })
+		}
+		for _, node := range []string{"n0", "n1"} {
+			c.register(newJob("on-"+node, 1, 1000, asBatch, onNode(node), limitedTo(9*time.Hour)))
+		}
+		c.settle(time.Second)
+		began := time.Now()
+		c.register(newJob("gang", 2, 1000, asBatch, asGang, limitedTo(10*time.Minute)))
+		c.settle(time.Second)
+		queue := c.forecastQueue(c.forecaster(new([]runtimes.Sample)))
+		if len(queue) != 1 || queue[0].GetStartBy().AsTime().Sub(began).Round(time.Minute) != 10*time.Minute {
+			t.Errorf("the forecast is %v", queue)
+		}
+		if pass(9 * time.Minute); len(c.allocs("gang")) > 0 {
+			t.Fatal("the gang has not waited")
+		}
+		pass(time.Minute)
+		if c.settle(time.Second); c.running("gang") != 2 {
+			t.Fatal(describeAll(c.store.View().Allocs("")))
+		}
+	})
+}
