@@ -175,7 +175,9 @@ func (f *filter) narrow(r row) *berthv1.SlurmRecord {
 
 // withTasks returns a record for some of the elements that have not been placed.
 func (r row) withTasks(tasks []uint32) *berthv1.SlurmRecord {
-	return &berthv1.SlurmRecord{Id: r.GetId(), State: r.GetState(), Reason: r.GetReason(), ExpectedStart: r.GetExpectedStart(), EndTime: r.GetEndTime(), ArrayTasks: tasks}
+	return &berthv1.SlurmRecord{
+		Id: r.GetId(), State: r.GetState(), Reason: r.GetReason(), CancelledBy: r.CancelledBy, ExpectedStart: r.GetExpectedStart(), EndTime: r.GetEndTime(), ArrayTasks: tasks,
+	}
 }
 
 // runs returns the selected rows of a record.

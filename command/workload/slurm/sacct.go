@@ -24,7 +24,7 @@ var accountingFields = []field[row]{
 	{column[row]{"UID", queueColumns['U'].value}, 6},
 	{column[row]{"Account", queueColumns['a'].value}, 10},
 	{column[row]{"Partition", queueColumns['P'].value}, 10},
-	{column[row]{"State", func(r row) any { return strings.Replace(r.state(), "COMPLETING", "RUNNING", 1) }}, 10},
+	{column[row]{"State", func(r row) any { return r.accountedState() }}, 10},
 	{column[row]{"ExitCode", func(r row) any { return r.accountedExit() }}, 8},
 	{column[row]{"Reason", queueColumns['r'].value}, 22},
 	{column[row]{"Submit", queueColumns['V'].value}, 19},
@@ -86,6 +86,14 @@ func (c *invocation) sacct(ctx context.Context, args []string) error {
 	rows = slices.DeleteFunc(rows, func(r row) bool { return !end.IsZero() && r.job.GetSubmitTime().GetSeconds() > end.Unix() })
 	writeTable(c.Out, style, fields, rows)
 	return nil
+}
+
+// accountedState returns the state on a job's line. Unlike squeue and scontrol, it names the user who cancelled the job.
+func (r row) accountedState() string {
+	if r.CancelledBy != nil {
+		return fmt.Sprintf("%s by %d", r.state(), r.GetCancelledBy())
+	}
+	return strings.Replace(r.state(), "COMPLETING", "RUNNING", 1)
 }
 
 // accountedExit returns the exit code of a job's line. A signal that stopped the job from outside is not its result.

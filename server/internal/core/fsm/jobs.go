@@ -9,6 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/workload/depends"
+	"github.com/berthd/berth/server/internal/workload/slurm/record"
 )
 
 func timestamp(t time.Time) *timestamppb.Timestamp { return timestamppb.New(t) }
@@ -103,7 +104,8 @@ func (a *applier) applyJobStop(cmd *berthv1.JobStopped) error {
 	if cmd.GetPurge() && cmd.GetDiscard() {
 		a.discardMachines(stored)
 	}
-	a.stopJob(cloneWith(stored, func(j *berthv1.Job) { j.ModifiedBy = cmd.GetAuthor() }), cmd.GetPurge())
+	slurm := record.WithCanceller(a, stored, cmd.GetAuthor())
+	a.stopJob(cloneWith(stored, func(j *berthv1.Job) { j.ModifiedBy, j.Slurm = cmd.GetAuthor(), slurm }), cmd.GetPurge())
 	a.putEvaluation(cmd.GetEvaluation())
 	return nil
 }

@@ -69,6 +69,7 @@ func (s *Service) controlJob(ctx context.Context, view *state.View, job *berthv1
 	if err != nil || len(positions) == 0 || job.GetStopped() {
 		return err == nil, err
 	}
+	author := people.Author(rpc.TokenOf(ctx), rpc.UserOf(ctx))
 	switch target := signalTargets[q.GetAction()]; {
 	case target != "":
 		return false, s.signal(ctx, allocs, target, q.GetSignalName())
@@ -79,9 +80,10 @@ func (s *Service) controlJob(ctx context.Context, view *state.View, job *berthv1
 	case q.GetAction() != berthv1.ControlSlurmJobRequest_cancel:
 		return false, problem.New(problem.Invalid, "action", "no action specified")
 	case job.GetSlurm().Element != nil, q.GetId() == job.GetSlurm().GetId() && len(q.GetArrayTasks()) == 0:
-		return false, runas.Stop(ctx, s.Host, job, people.Author(rpc.TokenOf(ctx), rpc.UserOf(ctx)))
+		return false, runas.Stop(ctx, s.Host, job, author)
 	}
 	next := proto.CloneOf(job)
+	next.Slurm = record.WithCanceller(view, next, author)
 	next.Slurm.Cancelled = slices.Compact(slices.Sorted(slices.Values(append(next.Slurm.Cancelled, positions...))))
 	return false, s.Core.UpdateJob(ctx, next, job, job.GetUpdatedBy())
 }

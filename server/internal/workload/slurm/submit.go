@@ -217,7 +217,7 @@ func attach(ctx context.Context, s *feature.Submission) error {
 	s.Job = proto.CloneOf(s.Job)
 	if s.Job.Slurm = job; stored.GetStopped() || stored.GetStatus() == berthv1.Job_dead {
 		s.Job.Slurm = proto.CloneOf(job)
-		s.Job.Slurm.Cancelled = nil
+		s.Job.Slurm.Cancelled, s.Job.Slurm.CancelledBy = nil, nil
 	}
 	s.Job.Held, s.Job.BeginTime = job.GetOptions().GetHold(), job.GetOptions().GetBegin()
 	return nil

@@ -46,6 +46,9 @@ func Status(state State, job *berthv1.Job) *berthv1.SlurmJobStatus {
 		} else if over {
 			r.State = berthv1.SlurmRecord_cancelled
 		}
+		if r.GetState() == berthv1.SlurmRecord_cancelled && (cancelled || job.GetStopped()) {
+			r.CancelledBy = s.CancelledBy
+		}
 		if r.Id = s.GetId() + uint64(position); a == nil && shared[r.GetState()] != nil {
 			r = shared[r.GetState()]
 		} else if status.Records = append(status.Records, r); a == nil {
