@@ -20,7 +20,7 @@ func TestSlurmMatchesDebians(t *testing.T) {
 	runLogged(t, nil, "bash", "testdata/slurm/compare.sh", filepath.Join(bin, "berth"))
 }
 
-// TestSlurmClients runs jobs with unmodified submitit and dask-jobqueue.
+// TestSlurmClients runs jobs with unmodified submitit, dask-jobqueue and Snakemake.
 func TestSlurmClients(t *testing.T) {
 	suite.Full(t)
 	runLogged(t, nil, "bash", "testdata/slurm/clients.sh", filepath.Join(bin, "berth"), built(t, "tools/slurm-clients", "slurm-clients"))

@@ -207,7 +207,9 @@ slurm:
 .PHONY: slurm-clients
 slurm-clients: $(VENV)/.tools
 	@hack/need /usr/bin/python3 python3
-	@[ -d $(TOOLS)/slurm-clients/submitit ] || $(PIP) --python /usr/bin/python3 install --target $(TOOLS)/slurm-clients submitit==1.5.4 dask-jobqueue==0.9.0 dask==2027.1.0
+	@[ -d $(TOOLS)/slurm-clients/snakemake ] || $(PIP) --python /usr/bin/python3 install --upgrade --target $(TOOLS)/slurm-clients \
+		submitit==1.5.4 dask-jobqueue==0.9.0 dask==2027.1.0 \
+		snakemake==9.27.2 snakemake-executor-plugin-slurm==2.8.0 snakemake-executor-plugin-slurm-jobstep==0.6.1
 
 .PHONY: schemathesis
 schemathesis: $(VENV)/.tools

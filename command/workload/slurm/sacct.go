@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,9 @@ import (
 )
 
 const accountingFormat = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
+
+// stepID matches the ID of a step, such as "7.0" or "7_3.extern", in a list. Steps have no lines, so it selects nothing.
+var stepID = regexp.MustCompile(`\b\d+(_\d+)?\.(\d+|extern)(,|$)`)
 
 var accountingFields = []field[row]{
 	{column[row]{"JobID", func(r row) any { return r.id() }}, -12},
@@ -54,10 +58,14 @@ func (c *invocation) sacct(ctx context.Context, args []string) error {
 	var f filter
 	var names []string
 	var start, end time.Time
-	var allUsers bool
+	var allUsers, hasSteps bool
 	var style tableStyle
 	err := c.parseOnlyOptions(slices.Concat([]option{
-		{spec: "j,jobs=", set: f.addIDs}, {spec: "s,state=", set: f.addStates}, values("u,user=", &f.users), flag("a,allusers", &allUsers),
+		{spec: "j,jobs=", set: func(list string) error {
+			hasSteps = hasSteps || stepID.MatchString(list)
+			return f.addIDs(stepID.ReplaceAllString(list, ","))
+		}},
+		{spec: "s,state=", set: f.addStates}, values("u,user=", &f.users), flag("a,allusers", &allUsers),
 		values("r,partition=", &f.partitions), values("A,accounts=", &f.accounts), values("name=", &f.names), moment("S,starttime=", &start), moment("E,endtime=", &end),
 		values("o,format=", &names), {spec: "b,brief", set: func(string) error { names = split("JobID,State,ExitCode"); return nil }},
 		flag("D,duplicates", &f.earlierRuns),
@@ -71,6 +79,10 @@ func (c *invocation) sacct(ctx context.Context, args []string) error {
 	fields, err := selectFields(accountingFields, names)
 	if err != nil {
 		return err
+	}
+	if hasSteps && len(f.ids) == 0 {
+		writeTable(c.Out, style, fields, nil)
+		return nil
 	}
 	q := &berthv1.ListSlurmJobsRequest{IncludeFinished: true}
 	if f.me = !allUsers && len(f.users)+len(f.ids) == 0; start.IsZero() && len(f.ids) == 0 {

@@ -11,7 +11,7 @@ import (
 )
 
 func (c *invocation) scontrol(ctx context.Context, args []string) error {
-	c.usage = "scontrol show job|node [NAME] | show hostnames|hostlist [LIST] | show config | hold|release|requeue ID... | update JobId=ID KEY=VALUE..."
+	c.usage = "scontrol show job|node|partition [NAME] | show hostnames|hostlist [LIST] | show config | hold|release|requeue ID... | update JobId=ID KEY=VALUE..."
 	var oneLine bool
 	args, err := c.parse(append(harmless("d,details a,all Q,quiet"), flag("o,oneliner", &oneLine)), args, true)
 	if err != nil {
@@ -43,6 +43,8 @@ func (c *invocation) show(ctx context.Context, args []string, oneLine bool) erro
 		return c.showJobs(ctx, list, oneLine)
 	case "node", "nodes":
 		return c.showNodes(ctx, list, oneLine)
+	case "partition", "partitions", "part":
+		return c.showPartitions(ctx, list, oneLine)
 	case "config":
 		fmt.Fprintf(c.Out, "%-23s = %s\n%-23s = %d\n%-23s = %.0f sec\n%-23s = %s\n",
 			"ClusterName", slurm.ClusterName, "MaxArraySize", slurm.MaxArray, "MinJobAge", recentlyFinished.Seconds(), "SLURM_VERSION", version)

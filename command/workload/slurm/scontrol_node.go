@@ -39,16 +39,6 @@ func (c *invocation) showNodes(ctx context.Context, list string, oneLine bool) e
 
 // describeNode returns the lines of scontrol show node.
 func describeNode(n *berthv1.SlurmNode) []string {
-	resources := func(cpus uint32, mib uint64, gpus uint32) string {
-		if cpus == 0 {
-			return ""
-		}
-		text := fmt.Sprintf("cpu=%d,mem=%s", cpus, slurm.FormatMemory(mib))
-		if gpus > 0 {
-			text += fmt.Sprint(",gres/gpu=", gpus)
-		}
-		return text
-	}
 	features := cmp.Or(strings.Join(n.GetFeatures(), ","), "(null)")
 	lines := []string{
 		"NodeName=" + n.GetName(),
@@ -60,11 +50,23 @@ func describeNode(n *berthv1.SlurmNode) []string {
 		fmt.Sprintf("RealMemory=%d AllocMem=%d", n.GetMemoryMib(), n.GetAllocatedMemoryMib()),
 		"State=" + strings.ToUpper(cmp.Or(nodeStates[n.GetState()], n.GetState())),
 		"Partitions=" + n.GetPartition(),
-		"CfgTRES=" + resources(n.GetCpus(), n.GetMemoryMib(), n.GetGpus()),
-		"AllocTRES=" + resources(n.GetAllocatedCpus(), n.GetAllocatedMemoryMib(), n.GetAllocatedGpus()),
+		"CfgTRES=" + formatTRES(n.GetCpus(), n.GetMemoryMib(), n.GetGpus()),
+		"AllocTRES=" + formatTRES(n.GetAllocatedCpus(), n.GetAllocatedMemoryMib(), n.GetAllocatedGpus()),
 	}
 	if n.GetReason() != "" {
 		lines = append(lines, "Reason="+ui.OneLine(n.GetReason()))
 	}
 	return lines
+}
+
+// formatTRES describes the resources of nodes, or returns "" for none.
+func formatTRES(cpus uint32, mib uint64, gpus uint32) string {
+	if cpus == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("cpu=%d,mem=%s", cpus, slurm.FormatMemory(mib))
+	if gpus > 0 {
+		text += fmt.Sprint(",gres/gpu=", gpus)
+	}
+	return text
 }

@@ -119,6 +119,14 @@ func (c *invocation) nodes(ctx context.Context) ([]*berthv1.SlurmNode, error) {
 	return resp.GetNodes(), err
 }
 
+// defaultPartition returns the partition of a job that names none. The nodes are sorted by partition.
+func defaultPartition(nodes []*berthv1.SlurmNode) string {
+	if len(nodes) > 0 && nodes[0].GetPartition() == nodes[len(nodes)-1].GetPartition() {
+		return nodes[0].GetPartition()
+	}
+	return "default"
+}
+
 func (c *invocation) sinfo(ctx context.Context, args []string) error {
 	var partitions, names, states []string
 	var noHeader, perNode bool
@@ -134,10 +142,7 @@ func (c *invocation) sinfo(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	defaultPartition, nameWidth, partitionWidth := "default", len("NODELIST"), len("PARTITION")
-	if len(nodes) > 0 && nodes[0].GetPartition() == nodes[len(nodes)-1].GetPartition() {
-		defaultPartition = nodes[0].GetPartition()
-	}
+	nameWidth, partitionWidth := len("NODELIST"), len("PARTITION")
 	for _, n := range nodes {
 		nameWidth, partitionWidth = max(nameWidth, len(n.GetName())), max(partitionWidth, len(n.GetPartition())+1)
 	}
@@ -145,7 +150,7 @@ func (c *invocation) sinfo(ctx context.Context, args []string) error {
 		format = cmp.Or(format, fmt.Sprintf("%%%dN %%.6D %%.%dP %%6t", nameWidth, partitionWidth))
 	}
 	format = cmp.Or(format, fmt.Sprintf("%%%dP %%.5a %%.10l %%.6D %%.6t %%N", partitionWidth))
-	columns := infoColumns(defaultPartition)
+	columns := infoColumns(defaultPartition(nodes))
 	header, line, err := formatter(format, columns)
 	if err != nil {
 		return err

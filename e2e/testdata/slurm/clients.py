@@ -1,7 +1,8 @@
-"""Runs jobs with unmodified submitit and dask-jobqueue."""
+"""Runs jobs with unmodified submitit, dask-jobqueue and Snakemake."""
 
 import os
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -67,6 +68,44 @@ def run_dask() -> None:
         check("dask", client.submit(os.getenv, "SLURM_JOB_NAME").result(300), "dask-worker")
 
 
+def snakemake(target: str, account: str) -> subprocess.CompletedProcess[str]:
+    """Builds a target of the Snakefile, and prints the log."""
+    command = [sys.executable, "-m", "snakemake", target, "--executor=slurm", "--jobs=4"]
+    command += ["--snakefile=Snakefile", "--scheduler=greedy", "--show-failed-logs"]
+    command += ["--slurm-init-seconds-before-status-checks=2", "--seconds-between-status-checks=2"]
+    command += ["--default-resources", f"slurm_account={account}", "runtime=10", "mem_mb=1000"]
+    result = subprocess.run(command, check=False, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    print(result.stdout)
+    return result
+
+
+def accounted(fields: str) -> list[str]:
+    """Returns the lines of the jobs in Snakemake's account."""
+    command = ["sacct", "-A", "genomics", "-n", "-P", "-o", fields]
+    return subprocess.check_output(command, text=True).splitlines()
+
+
+def run_snakemake() -> None:
+    """Runs a workflow, a rule that fails, and a workflow with an account that does not exist."""
+    Path("Snakefile").write_text(Path(__file__).with_name("Snakefile").read_text())
+    check("workflow", snakemake("all", "genomics").returncode, 0)
+    samples = [line.split() for line in Path("summary.txt").read_text().splitlines()]
+    check("samples", [(name, cpus) for name, _, cpus in samples], [("a", "2"), ("b", "2")])
+    check("their jobs", sorted(job for _, job, _ in samples), sorted(accounted("JobID")[:2]))
+    check("the GPU", accounted("AllocTRES")[2].split(",")[-1], "gres/gpu=1")
+
+    broken = snakemake("broken", "genomics")
+    check("failing rule", broken.returncode, 1)
+    check("its state", "SLURM status is: 'FAILED'" in broken.stdout, True)
+    check("its output", "the rule failed on purpose\n" in broken.stdout, True)
+    check("failed queries", "Failed to retrieve" in broken.stdout, False)
+
+    stranger = snakemake("broken", "nowhere")
+    check("unknown account", "account nowhere appears to be invalid" in stranger.stdout, True)
+    check("states", accounted("State"), ["COMPLETED"] * 3 + ["FAILED"])
+
+
 if __name__ == "__main__":
     run_submitit()
     run_dask()
+    run_snakemake()
