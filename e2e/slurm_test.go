@@ -25,3 +25,14 @@ func TestSlurmClients(t *testing.T) {
 	suite.Full(t)
 	runLogged(t, nil, "bash", "testdata/slurm/clients.sh", filepath.Join(bin, "berth"), built(t, "tools/slurm-clients", "slurm-clients"))
 }
+
+// TestSlurmApptainer runs Apptainer in jobs, without and with the operator's grant.
+func TestSlurmApptainer(t *testing.T) {
+	suite.Full(t)
+	prefix := built(t, "tools/apptainer-env", "apptainer")
+	example, err := filepath.Abs("../examples/slurm/apptainer.sbatch")
+	if err != nil {
+		t.Fatal(err)
+	}
+	runLogged(t, nil, "bash", "testdata/slurm/apptainer.sh", filepath.Join(bin, "berth"), prefix+"/.", example)
+}

@@ -203,6 +203,10 @@ pytorch:
 slurm:
 	@hack/unpack $(UNPACKED)/slurm $(UNPACKED)/slurm/usr/sbin/slurmctld-wlm slurmctld slurmd slurm-client slurm-wlm-basic-plugins munge
 
+.PHONY: apptainer
+apptainer:
+	@[ -x $(TOOLS)/apptainer ] || { $(call conda,apptainer-env,apptainer=1.4.5,apptainer); }
+
 # They are for the system's Python, which tasks see.
 .PHONY: slurm-clients
 slurm-clients: $(VENV)/.tools

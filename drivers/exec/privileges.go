@@ -2,6 +2,7 @@ package exec
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"sync"
 
@@ -89,29 +90,42 @@ func seccompAvailable() bool {
 	return err == nil
 }
 
-// seccompFilter returns the encoded filter that every shim installs.
-var seccompFilter = sync.OnceValues(func() ([]byte, error) {
+// seccompFilter returns the encoded filter that a shim installs by default.
+var seccompFilter = sync.OnceValues(profile{
+	deniedNamespaces: unix.CLONE_NEWUSER | unix.CLONE_NEWNS | unix.CLONE_NEWNET | unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS | unix.CLONE_NEWCGROUP,
+}.assemble)
+
+// profile describes a seccomp filter by its exceptions from deniedSyscalls.
+type profile struct {
+	// allowed calls succeed, and missing ones fail with ENOSYS.
+	allowed, missing []string
+	// deniedNamespaces has the flags that clone and unshare must not have.
+	deniedNamespaces uint64
+}
+
+// assemble returns the encoded filter.
+func (p profile) assemble() ([]byte, error) {
 	native, err := arch.GetInfo("")
 	if err != nil {
 		return nil, err
 	}
 	var names []string
 	for _, n := range deniedSyscalls {
-		if _, ok := native.SyscallNames[n]; ok {
+		if _, ok := native.SyscallNames[n]; ok && !slices.Contains(p.allowed, n) && !slices.Contains(p.missing, n) {
 			names = append(names, n)
 		}
+	}
+	flags := seccomp.ArgumentConditions{{Argument: 0, Operation: seccomp.BitsSet, Value: p.deniedNamespaces}}
+	creators := []seccomp.NameWithConditions{{Name: "clone", Conditions: flags}}
+	if slices.Contains(p.allowed, "unshare") {
+		creators = append(creators, seccomp.NameWithConditions{Name: "unshare", Conditions: flags})
 	}
 	// A filter cannot inspect the flags of clone3. ENOSYS makes programs fall back to clone.
 	const noSuchCall = seccomp.ActionErrno | seccomp.Action(unix.ENOSYS)
 	policy := seccomp.Policy{DefaultAction: seccomp.ActionAllow, Syscalls: []seccomp.SyscallGroup{
 		{Action: seccomp.ActionErrno, Names: names},
-		{Action: noSuchCall, Names: []string{"clone3"}},
-		{Action: seccomp.ActionErrno, NamesWithCondtions: []seccomp.NameWithConditions{{
-			Name: "clone", Conditions: seccomp.ArgumentConditions{{
-				Argument: 0, Operation: seccomp.BitsSet, Value: unix.CLONE_NEWUSER | unix.CLONE_NEWNS | unix.CLONE_NEWNET |
-					unix.CLONE_NEWPID | unix.CLONE_NEWIPC | unix.CLONE_NEWUTS | unix.CLONE_NEWCGROUP,
-			}},
-		}}},
+		{Action: noSuchCall, Names: append([]string{"clone3"}, p.missing...)},
+		{Action: seccomp.ActionErrno, NamesWithCondtions: creators},
 	}}
 	program, err := policy.Assemble()
 	if err != nil {
@@ -129,4 +143,4 @@ var seccompFilter = sync.OnceValues(func() ([]byte, error) {
 		return nil, err
 	}
 	return encodeBPF(raw), nil
-})
+}

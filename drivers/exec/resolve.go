@@ -79,6 +79,9 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 	if err := resolveSandbox(t, s); err != nil {
 		return nil, err
 	}
+	if err := resolveNesting(t, c, s); err != nil {
+		return nil, err
+	}
 	if r := c.GetRlimits(); grant.NeedsIPCLock(t) && (r == nil || r.Memlock == nil) {
 		c.CapAdd = append(c.CapAdd, "ipc_lock")
 	}
@@ -86,7 +89,11 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 		return nil, err
 	}
 	if c.GetSeccomp() == "default" && seccompAvailable() {
-		if s.Seccomp, err = seccompFilter(); err != nil {
+		filter := seccompFilter
+		if s.Nested {
+			filter = nestedFilter
+		}
+		if s.Seccomp, err = filter(); err != nil {
 			return nil, problem.New(problem.Internal, "config.seccomp", "building the filter: %w", err)
 		}
 	}

@@ -195,3 +195,20 @@ func (m *mounter) createDevice(temp string, d Device) error {
 	}
 	return unix.Mount(temp, d.Path, "", unix.MS_BIND, "")
 }
+
+// mountWholeProc mounts a /proc without masks where only root can reach it, if the task has nested containers. The kernel
+// refuses a new /proc in a user namespace unless the mount namespace already has such a one.
+func mountWholeProc(v *View) *Failure {
+	if !v.Nested {
+		return nil
+	}
+	const dir = "/dev/.nested/proc"
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		err = unix.Mount("proc", dir, "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
+	}
+	if err != nil {
+		return failure(kindUnavailable, "", "mounting "+dir, err)
+	}
+	return nil
+}

@@ -72,6 +72,8 @@ type View struct {
 	ReadOnlyPaths []string
 	// Devices are created in addition to the standard ones.
 	Devices []Device
+	// Nested lets the task mount /proc for a PID namespace of its own. The task must not be root.
+	Nested bool
 }
 
 // Device is a device file to create in the task's file system.
@@ -174,6 +176,7 @@ func (s *Spec) code(c *codec) {
 	c.strs(&s.ReadOnlyPaths)
 	c.strs(&s.Hidden)
 	list(c, &s.Devices, func(d *Device) { c.str(&d.Path); c.bool(&d.Block); c.uint64(&d.Number) })
+	c.bool(&s.Nested)
 }
 
 func (r *Request) code(c *codec) {

@@ -89,6 +89,11 @@ func execCommand() *Failure {
 	if err != nil {
 		return failure(kindUnavailable, "task", "joining the task", err)
 	}
+	if spec.Nested { // the task may have mounted anything at the terminal's paths
+		if unix.Setfsgid(spec.GID) != nil || unix.Setfsuid(spec.UID) != nil {
+			return failure(kindUnavailable, "user", "switching to user "+itoa(spec.UID), unix.EPERM)
+		}
+	}
 	if request.TTY {
 		if err := openTerminal(fdTerminal, request.Rows, request.Columns); err != nil {
 			return failure(kindUnavailable, "tty", "creating a terminal", err)

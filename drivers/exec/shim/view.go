@@ -38,7 +38,7 @@ func makeView(spec *Spec) *Failure {
 	if spec.NoNewPrivileges {
 		m.flags |= unix.MOUNT_ATTR_NOSUID
 	}
-	for _, step := range []func(*View) *Failure{m.mountEntries, m.mountKernelFilesystems, m.hide, m.mountBinds, m.createGrantedDevices, m.sealShadows, m.protect} {
+	for _, step := range []func(*View) *Failure{m.mountEntries, m.mountKernelFilesystems, mountWholeProc, m.hide, m.mountBinds, m.createGrantedDevices, m.sealShadows, m.protect} {
 		if f := step(v); f != nil {
 			return f
 		}

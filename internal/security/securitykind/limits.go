@@ -86,11 +86,11 @@ func CompleteLimits(own, base *berthv1.Limits) *berthv1.Limits {
 	return limits
 }
 
-// inheritLimits keeps the stored bounds that a write omits. It does not keep a grant of the node's users or networks,
-// because deleting that line from a file must revoke it.
+// inheritLimits keeps the stored bounds that a write omits. It does not keep a grant of the node's users, of networks
+// or of nested containers, because deleting that line from a file must revoke it.
 func inheritLimits(next, stored proto.Message) proto.Message {
 	kept := proto.CloneOf(stored.(*berthv1.Limits))
-	for _, grant := range []**bool{&kept.HostUsers, &kept.HostNetwork} {
+	for _, grant := range []**bool{&kept.HostUsers, &kept.HostNetwork, &kept.NestedContainers} {
 		if *grant != nil && **grant {
 			*grant = nil
 		}

@@ -19,7 +19,7 @@ func TestRunTimesAndCapsAreInherited(t *testing.T) {
 }
 
 func TestOmittedGrantIsRevokedAndOmittedBoundStays(t *testing.T) {
-	stored := &berthv1.Limits{HostUsers: new(true), HostNetwork: new(false), NetworkModes: []string{"vf"}, MaxPriority: new(uint32(50))}
+	stored := &berthv1.Limits{HostUsers: new(true), NestedContainers: new(true), HostNetwork: new(false), NetworkModes: []string{"vf"}, MaxPriority: new(uint32(50))}
 	want := &berthv1.Limits{HostNetwork: new(false), NetworkModes: []string{"none"}, MaxPriority: new(uint32(50)), Preempt: new(false)}
 	if got := inheritLimits(&berthv1.Limits{Preempt: new(false)}, stored); !proto.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

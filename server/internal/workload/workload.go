@@ -53,6 +53,7 @@ func (a *Service) Feature() feature.Feature {
 			{Phase: feature.Validate, On: feature.OpSubmit, Run: feature.Refusing(func(view *state.View, job *berthv1.Job) error { return depends.Check(view, job) })},
 			{Phase: feature.Limit, On: feature.OpSubmit | feature.OpRevert, Run: addUserNamespaces},
 			{Phase: feature.Limit, On: feature.OpSubmit, Run: feature.Refusing(checkIsolation)},
+			{Phase: feature.Limit, On: feature.OpAny, Run: feature.Refusing(checkNestedContainers)},
 			{Phase: feature.Review, On: feature.OpSubmit | feature.OpRevert | feature.OpLaunch | feature.OpScale, Run: a.callWebhooks},
 		},
 		Kinds: map[string]feature.KindRules{

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/security/tenancy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -49,7 +50,7 @@ var driverRules = map[string]driverRule{
 	"exec": {hostUsers: true, settings: map[string]setting{
 		"rootfs":            {capability: HostMount},
 		"mounts":            {capability: HostMount},
-		"cap_add":           {Privileged, safeCapabilities},
+		"cap_add":           {Privileged, append([]any{tenancy.NestedContainers}, safeCapabilities...)}, // a limit grants that one
 		"pid_mode":          {Privileged, []any{"private"}},
 		"ipc_mode":          {Privileged, []any{"private"}},
 		"uts_mode":          {Privileged, []any{"private"}},

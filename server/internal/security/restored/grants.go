@@ -30,10 +30,10 @@ func narrowGrants(tx *state.Tx, old, live *state.View) {
 	}
 }
 
-// exceeds reports whether limits grant a network or the node's users, and others do not. Both may be nil.
+// exceeds reports whether limits grant a network, the node's users or nested containers, and others do not. Both may be nil.
 func exceeds(was, is *berthv1.Limits) bool {
 	return was.GetHostNetwork() && !is.GetHostNetwork() || was.GetHostUsers() && !is.GetHostUsers() ||
-		!slices.Equal(commonModes(was, is), was.GetNetworkModes())
+		was.GetNestedContainers() && !is.GetNestedContainers() || !slices.Equal(commonModes(was, is), was.GetNetworkModes())
 }
 
 // withdraw returns stored limits without the grants that were in effect and no longer are. current holds the running
@@ -46,6 +46,9 @@ func withdraw(stored, was, is, current *berthv1.Limits) *berthv1.Limits {
 		}
 		if was.GetHostUsers() && !is.GetHostUsers() {
 			l.HostUsers = current.HostUsers
+		}
+		if was.GetNestedContainers() && !is.GetNestedContainers() {
+			l.NestedContainers = current.NestedContainers
 		}
 		if modes := commonModes(was, is); !slices.Equal(modes, was.GetNetworkModes()) {
 			if l.NetworkModes = modes; len(modes) == 0 {

@@ -30,6 +30,7 @@ func TestGrantsAreNotRevived(t *testing.T) {
 			limits{own: &berthv1.Limits{HostNetwork: yes, HostUsers: yes, Preempt: yes}}, limits{own: &berthv1.Limits{HostNetwork: no, Preempt: no}},
 			&berthv1.Limits{HostNetwork: no, Preempt: yes},
 		},
+		"nested containers":  {limits{own: &berthv1.Limits{NestedContainers: yes}}, limits{}, &berthv1.Limits{}},
 		"deleted":            {limits{own: &berthv1.Limits{HostUsers: yes}}, limits{}, &berthv1.Limits{}},
 		"default withdrawn":  {limits{defaults: &berthv1.Limits{HostUsers: yes}}, limits{defaults: &berthv1.Limits{}}, &berthv1.Limits{}},
 		"default overridden": {limits{defaults: modes("vf")}, limits{modes("vf"), modes("none")}, modes("none")},

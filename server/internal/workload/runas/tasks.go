@@ -3,6 +3,7 @@ package runas
 import (
 	"path"
 
+	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -33,6 +34,10 @@ func checkTasks(job *berthv1.Job) error {
 
 func conflict(t *berthv1.Task) string {
 	config := t.GetConfig().GetFields()
+	added := len(config["cap_add"].GetListValue().GetValues())
+	if tenancy.NestsContainers(t) { // it gives no rights outside the task's own namespaces
+		added--
+	}
 	switch {
 	case t.GetDriver() != "exec" && !t.IsContainer():
 		return "driver"
@@ -40,7 +45,7 @@ func conflict(t *berthv1.Task) string {
 		return "user"
 	case config["privileged"].GetBoolValue():
 		return "config.privileged"
-	case len(config["cap_add"].GetListValue().GetValues()) > 0:
+	case added > 0:
 		return "config.cap_add"
 	case len(config["group_add"].GetListValue().GetValues()) > 0:
 		return "config.group_add"

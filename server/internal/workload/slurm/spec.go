@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/internal/workload/slurm"
 	"github.com/berthd/berth/internal/workload/slurm/stepd"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -81,6 +82,19 @@ func useHostNetwork(job *berthv1.Job, limits *berthv1.Limits) {
 	}
 }
 
+// nestContainers lets a job without an image run containers of its own, if the operator has granted that.
+func nestContainers(job *berthv1.Job, limits *berthv1.Limits) {
+	for _, g := range job.GetGroups() {
+		if task := g.GetTasks()[0]; limits.GetNestedContainers() && !task.IsContainer() {
+			task.Config.Fields["cap_add"] = listOf(tenancy.NestedContainers)
+		}
+	}
+}
+
+func listOf(item string) *structpb.Value {
+	return structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{structpb.NewStringValue(item)}})
+}
+
 func constraints(o *berthv1.SlurmOptions) (list []*berthv1.Constraint) {
 	for _, choices := range o.GetFeatures() {
 		list = append(list, &berthv1.Constraint{Attribute: "meta." + featuresKey, Operator: "any_of", Value: strings.ReplaceAll(choices, "|", ",")})
@@ -118,7 +132,7 @@ func group(s *berthv1.SlurmJob, name string, count uint32) *berthv1.Group {
 	if image := o.GetContainerImage(); image != "" {
 		task.Driver, task.Config.Fields = "container", map[string]*structpb.Value{
 			"image":      structpb.NewStringValue(imageReference(image)),
-			"entrypoint": structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{structpb.NewStringValue(stepd.Program)}}),
+			"entrypoint": listOf(stepd.Program),
 		}
 	}
 	if o.GetSignal() != "" {

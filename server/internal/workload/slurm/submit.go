@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/security/projectpolicy"
 	"github.com/berthd/berth/server/internal/workload/runas"
 )
 
@@ -76,6 +77,7 @@ func (s *Service) SubmitSlurmJob(ctx context.Context, q *berthv1.SubmitSlurmJobR
 func specIn(ctx context.Context, view *state.View, part *berthv1.SlurmJob, namespace, pool string) *berthv1.Job {
 	job := spec(part, namespace, pool)
 	useHostNetwork(job, rpc.LimitsOf(ctx, view, namespace))
+	nestContainers(job, projectpolicy.Of(view, namespace).Limits(projectpolicy.Tenant))
 	job.Locality = locality(part.GetOptions(), func() bool { return hasNVLink(view, pool) })
 	return job
 }
