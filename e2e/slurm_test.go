@@ -26,7 +26,7 @@ func TestSlurmClients(t *testing.T) {
 	runLogged(t, nil, "bash", "testdata/slurm/clients.sh", filepath.Join(bin, "berth"), built(t, "tools/slurm-clients", "slurm-clients"))
 }
 
-// TestSlurmApptainer runs Apptainer in jobs, without and with the operator's grant.
+// TestSlurmApptainer runs Apptainer in jobs, without and with the operator's grant, and its image as a job's container.
 func TestSlurmApptainer(t *testing.T) {
 	suite.Full(t)
 	prefix := built(t, "tools/apptainer-env", "apptainer")

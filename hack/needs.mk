@@ -98,6 +98,7 @@ containers:
 	@hack/unpack $(UNPACKED) lxcfs lxcfs
 	@hack/need catatonit catatonit
 	@hack/need bindfs bindfs
+	@hack/need sqfs2tar squashfs-tools-ng
 	@$(if $(BERTH_TEST_FULL),hack/runsc $(UNPACKED))
 
 .PHONY: stargz

@@ -23,7 +23,9 @@ func (r *request) containerOptions() []option {
 
 // resolveContainer makes the paths of the image and the mounts absolute.
 func (r *request) resolveContainer(dir string) error {
-	if image := r.GetContainerImage(); strings.HasPrefix(image, "./") || strings.HasPrefix(image, "../") {
+	image := r.GetContainerImage()
+	isFile := !strings.ContainsAny(image, ":#") && slurm.IsImageFile("/"+image) // unlike a tag that ends in .sif
+	if !path.IsAbs(image) && (isFile || strings.HasPrefix(image, "./") || strings.HasPrefix(image, "../")) {
 		r.ContainerImage = path.Join(dir, image)
 	}
 	for i, text := range r.GetContainerMounts() {

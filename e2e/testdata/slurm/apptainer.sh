@@ -6,8 +6,8 @@
 cp -r "$2" "$HOME/apptainer"
 cp "$3" example.sbatch
 chmod -R a+rX "$HOME"
-export PATH=$lab/berth:$HOME/apptainer/bin:/usr/bin:/bin
-BERTH_SERVER_HEARTBEAT_TTL=5m start_berth -name dev -fake-hardware h100
+export PATH=$lab/berth:$HOME/apptainer/bin:/usr/bin:/bin:/usr/sbin
+BERTH_SERVER_HEARTBEAT_TTL=5m start_berth -name dev -drivers exec,container
 
 mkdir -p "$lab"/root/{bin,etc}
 cp "$(command -v busybox)" "$lab/root/bin"
@@ -30,3 +30,7 @@ expect '^busybox 1 fuse' busybox.sif sh -c 'echo $(cat /etc/image) $(id -u) $(gr
 grep -x kept result
 expect '^process [0-9]\{1,2\}$' --containall busybox.sif sh -c 'cat /proc/$$/comm && echo process $$'
 expect '^written$' --writable-tmpfs busybox.sif sh -c 'echo written >/new && cat /new'
+
+# The container driver runs the same file.
+as timeout 5m sbatch --wait -o out --container-image=busybox.sif --wrap 'cat /etc/image'
+grep -x busybox out

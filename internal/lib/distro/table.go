@@ -78,6 +78,7 @@ const (
 	Catatonit
 	Bindfs
 	VirtiofsBindfs
+	SquashFS
 )
 
 // The repositories that a default installation may lack.
@@ -140,6 +141,7 @@ var table = [...]row{
 	Virtiofsd:      {VMs, Agent, "", "virtiofsd", universe, "virtiofsd", ""},
 	VirtiofsBindfs: {VMs, Agent, "", "bindfs", universe, "bindfs", epel},
 	SharedLVM:      {SAN, Agent, "", "sanlock lvm2 lvm2-lockd", universe, "sanlock lvm2 lvm2-lockd", ""},
+	SquashFS:       {"", Agent, "", "squashfs-tools-ng", universe, "squashfs-tools-ng", epel},
 	CephMirror:     {"", Agent, "", "rbd-mirror", "", "rbd-mirror", cephRepo},
 }
 

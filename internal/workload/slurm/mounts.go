@@ -70,3 +70,8 @@ func CheckMounts(texts, shared []string) (mounts []Mount, _ error) {
 	}
 	return mounts, nil
 }
+
+// IsImageFile reports whether an image's path names a SquashFS or SIF file, which a job reads from its shared directories.
+func IsImageFile(image string) bool {
+	return path.IsAbs(image) && slices.Contains([]string{".sqsh", ".squashfs", ".sif"}, path.Ext(image))
+}

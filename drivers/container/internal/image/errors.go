@@ -47,6 +47,8 @@ func toProblem(ctx context.Context, src source, err error) error {
 		return problem.New(problem.Unavailable, field, "containerd became unavailable while loading image %s: %w", src, err)
 	case containsAny(err, "wrong diff id", "invalid tar header", "gzip: invalid", "flate: corrupt", "mismatched image rootfs"):
 		return invalid("image %s is corrupt: %w", src, err).WithRemedy("build the image again")
+	case src.file != nil:
+		return invalid("cannot import image %s: %w", src, err).WithRemedy("check that it is a complete SquashFS or SIF file")
 	case src.archive != "":
 		return invalid("cannot import archive %s: %w", src, err).WithRemedy("check that it is a complete OCI or Docker archive")
 	}

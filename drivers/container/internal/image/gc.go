@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"syscall"
@@ -110,14 +111,23 @@ func listUnused(ctx context.Context, client *containerd.Client, now time.Time) (
 
 // diskPercent returns the usage of the content store's filesystem as df does, or 0 if unknown.
 func diskPercent(ctx context.Context, client *containerd.Client) int {
-	resp, err := client.IntrospectionService().Plugins(ctx, "type==io.containerd.content.v1")
-	if err != nil || len(resp.GetPlugins()) == 0 {
-		return 0
-	}
-	var fs syscall.Statfs_t
-	if err := syscall.Statfs(resp.GetPlugins()[0].GetExports()["root"], &fs); err != nil {
+	_, fs, err := statContent(ctx, client)
+	if err != nil {
 		return 0
 	}
 	used := fs.Blocks - fs.Bfree
 	return int(100 * used / max(1, used+fs.Bavail))
+}
+
+// statContent returns the directory of the content store, and the usage of its filesystem.
+func statContent(ctx context.Context, client *containerd.Client) (dir string, fs syscall.Statfs_t, err error) {
+	resp, err := client.IntrospectionService().Plugins(ctx, "type==io.containerd.content.v1")
+	if err != nil {
+		return "", fs, err
+	}
+	for _, plugin := range resp.GetPlugins() {
+		dir = cmp.Or(dir, plugin.GetExports()["root"])
+	}
+	err = syscall.Statfs(dir, &fs)
+	return dir, fs, err
 }

@@ -88,6 +88,7 @@ func (s *Store) Snapshotter() string { return s.cfg.Snapshotter }
 type source struct {
 	name    string // in containerd
 	archive string // empty for an image from a registry
+	file    *File  // set if archive is a SquashFS or SIF file
 	login   Login  // zero: use the node's credentials
 }
 
@@ -111,6 +112,10 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 	if err != nil {
 		return nil, err
 	}
+	return s.ensure(ctx, src, policy, login, progress)
+}
+
+func (s *Store) ensure(ctx context.Context, src source, policy string, login LoginFunc, progress func(string)) (*Image, error) {
 	client, err := s.daemon.Client(ctx)
 	if err != nil {
 		return nil, err
@@ -188,10 +193,14 @@ func (s *Store) install(ctx context.Context, client *containerd.Client, src sour
 	ctx = leases.WithLease(ctx, lease.ID)
 
 	var target ocispec.Descriptor
-	if src.archive != "" {
+	switch {
+	case src.file != nil:
+		report("converting " + src.archive)
+		target, err = importFile(ctx, client, src)
+	case src.archive != "":
 		report("importing " + src.archive)
 		target, err = importArchive(ctx, client.ContentStore(), src.archive)
-	} else {
+	default:
 		report("pulling " + src.name)
 		target, err = s.pull(ctx, client.ContentStore(), src, report)
 	}

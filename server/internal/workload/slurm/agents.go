@@ -14,6 +14,8 @@ func agentFeature(q *berthv1.SubmitSlurmJobRequest) string {
 	case o.GetInteractive() && len(args) > 0 && args[0] == stepd.BinDir+"/salloc":
 		return "salloc"
 	case o.GetContainerImage() == "":
+	case slurm.IsImageFile(o.GetContainerImage()):
+		return "an image file"
 	case env[slurm.ContainerDirVariable] != "":
 		return "--container-workdir"
 	case env[slurm.ContainerEnvVariable] != "":

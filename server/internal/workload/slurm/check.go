@@ -80,9 +80,9 @@ func checkSchedule(o *berthv1.SlurmOptions) error {
 // checkContainer refuses a container that cannot have its image or its mounts.
 func checkContainer(o *berthv1.SlurmOptions, user *berthv1.UnixUser) error {
 	switch image, mounts := o.GetContainerImage(), len(o.GetContainerMounts()); {
-	case slices.Contains([]string{".sqsh", ".squashfs", ".sif"}, path.Ext(image)):
-		return problem.New(problem.Unsupported, "--container-image", "SquashFS and SIF images are not supported").
-			WithRemedy("name an image in a registry, or an archive from docker save")
+	case slurm.IsImageFile(image) && !unixuser.Within(user.GetSharedDirectories(), path.Clean(image)):
+		return problem.New(problem.Invalid, "--container-image", "%.200q is not in a shared directory", image).
+			WithRemedy("move the file below %s", strings.Join(user.GetSharedDirectories(), " or "))
 	case mounts > 0 && image == "":
 		return problem.New(problem.Invalid, "--container-mounts", "the option needs --container-image")
 	case mounts > unixuser.MaxDirectories:

@@ -144,7 +144,7 @@ func group(s *berthv1.SlurmJob, name string, count uint32) *berthv1.Group {
 // imageReference returns the container driver's name of an image. pyxis writes a file's path, or REGISTRY#IMAGE.
 func imageReference(image string) string {
 	if path.IsAbs(image) {
-		return "oci-archive:" + image // the driver reads Docker's archives too
+		return "oci-archive:" + image // the driver reads Docker's archives and SquashFS and SIF files too
 	}
 	return strings.Replace(strings.TrimPrefix(image, "docker://"), "#", "/", 1)
 }
