@@ -34,5 +34,5 @@ func TestSlurmApptainer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runLogged(t, nil, "bash", "testdata/slurm/apptainer.sh", filepath.Join(bin, "berth"), prefix+"/.", example)
+	runLogged(t, nil, "bash", "testdata/slurm/apptainer.sh", filepath.Join(bin, "berth"), prefix, example)
 }
