@@ -47,7 +47,7 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 	entries := make([]*entry, len(cfg.Jobs))
 	for i := range cfg.Jobs {
 		j := &cfg.Jobs[i]
-		if j.Relaxed != nil && !s.fleet.MayRelax(j.Asks[0].Group) {
+		if j.Relaxed != nil && j.Asks[0].Group.LocalityWait() > 0 && !s.fleet.MayRelax(j.Asks[0].Group) { // nor do the servers relax it
 			j = new(*j)
 			j.Relaxed = nil
 		}
