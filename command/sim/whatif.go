@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/internal/security/securitykind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -37,7 +38,14 @@ func (w *WhatIf) Run(out Output, view *inspect.View, now time.Time) (placed bool
 		Nodes: slices.Collect(view.Nodes("")), Allocs: slices.Collect(view.Allocs("")), Jobs: slices.Collect(view.Jobs("", "")),
 		Reservations: slices.DeleteFunc(slices.Collect(view.Reservations()), func(r *berthv1.Reservation) bool { return !scheduler.ReservationHolds(r, now) }),
 	}
-	answer, err := whatif.Ask(s, &w.Question)
+	for i, job := range s.Jobs {
+		s.Jobs[i] = limitPreemption(view, job)
+	}
+	question := w.Question
+	if question.Job != nil {
+		question.Job = limitPreemption(view, question.Job)
+	}
+	answer, err := whatif.Ask(s, &question)
 	if err != nil {
 		return false, err
 	}
@@ -52,6 +60,13 @@ func (w *WhatIf) Run(out Output, view *inspect.View, now time.Time) (placed bool
 		w.print(out, answer)
 	}
 	return len(answer.Unplaced) == 0, err
+}
+
+// limitPreemption returns a job with preempt = false if its project's limits forbid preemption. A job
+// from a file counts as a tenant's if the version that it replaces does.
+func limitPreemption(view *inspect.View, job *berthv1.Job) *berthv1.Job {
+	tenant := view.Job(job.GetNamespace(), job.GetName()).GetByTenant()
+	return securitykind.LimitPreemption(securitykind.LimitsFor(view.Resource, job.GetNamespace(), tenant), job)
 }
 
 func (w *WhatIf) title(revision uint64) string {
