@@ -7,39 +7,20 @@ import (
 )
 
 const (
-	// HoldRenewal is the age at which a hold is replanned.
-	HoldRenewal = 10 * time.Second
+	// holdRenewal is the least time between two plans of a hold that no other job has disturbed.
+	holdRenewal = 10 * time.Second
 	// MaxHoldAttempts limits the failed attempts to plan a hold during one placement.
 	MaxHoldAttempts = 4
 )
+
+// RenewsHold reports whether a change that may offer a better plan, such as an exit, causes a hold to
+// be replanned. Time alone never does, so the plan does not depend on when its owner happens to run.
+func RenewsHold(planned, now time.Time) bool { return now.Sub(planned) >= holdRenewal }
 
 // HoldBackoff returns how long jobs of one shape get no hold after a failed attempt to plan one.
 // previous is the last result for the shape, or zero.
 func HoldBackoff(previous time.Duration) time.Duration {
 	return min(max(2*previous, time.Second), 5*time.Minute)
-}
-
-// Contested returns the quota that must be free for a job to use need, while a job ahead of it waits
-// for held. Only the resources that both use count. isHead is set if capacity is held for the job
-// ahead too. Its quota is then reserved even while enough is free.
-func Contested(held, need scheduler.Use, isHead bool) scheduler.Use {
-	contested := scheduler.Use{Allocs: held.Allocs, DevicesMilli: map[string]uint64{}}
-	if need.MemoryMiB+need.CPUMilli > 0 {
-		contested.CPUMilli, contested.MemoryMiB = held.CPUMilli, held.MemoryMiB
-	}
-	if need.BestEffortMiB > 0 {
-		contested.BestEffortMilli, contested.BestEffortMiB = held.BestEffortMilli, held.BestEffortMiB
-	}
-	if need.DiskMiB > 0 {
-		contested.DiskMiB = held.DiskMiB
-	}
-	for kind := range need.DevicesMilli {
-		contested.DevicesMilli[kind] = held.DevicesMilli[kind]
-	}
-	if isHead {
-		contested.Add(need)
-	}
-	return contested
 }
 
 // Minus returns a minus b, with each amount clamped to zero.

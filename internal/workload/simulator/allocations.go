@@ -17,57 +17,45 @@ type allocation struct {
 	scheduler.Holder
 	entry *entry
 	use   scheduler.Use
+	// evicted is set on a victim. requeues is set if its job returns to the queue when it exits.
+	evicted, requeues bool
 }
 
 // allocations indexes the allocations that hold their grants.
 type allocations struct {
 	byID       map[string]*allocation
-	byNode     map[string][]*allocation
+	byNode     map[string][]scheduler.Holder
 	byPriority map[uint32]int
-	starts     uint64
+	// stopping counts the allocations that are Ending.
+	stopping int
+	// starts counts the starts, and revision the turns, each of which is one entry in a server's log.
+	starts, revision uint64
 }
 
 func newAllocations() allocations {
-	return allocations{byID: map[string]*allocation{}, byNode: map[string][]*allocation{}, byPriority: map[uint32]int{}}
+	return allocations{byID: map[string]*allocation{}, byNode: map[string][]scheduler.Holder{}, byPriority: map[uint32]int{}}
 }
 
-func (all *allocations) holdersOn(nodeID string) []scheduler.Holder {
-	holders := make([]scheduler.Holder, len(all.byNode[nodeID]))
-	for i, a := range all.byNode[nodeID] {
-		holders[i] = a.Holder
-	}
-	return holders
+func (all *allocations) holdersOn(nodeID string) []scheduler.Holder { return all.byNode[nodeID] }
+
+// position returns the index of an allocation among the holders of its node.
+func (all *allocations) position(a *allocation) int {
+	return slices.IndexFunc(all.byNode[a.Alloc.GetNodeId()], func(h scheduler.Holder) bool { return h.Alloc == a.Alloc })
 }
 
 // chargeSearch counts the work of a search that examines every node and allocation.
 func (s *simulation) chargeSearch() { s.steps += fitSteps * (len(s.byID) + s.fleet.Len()) }
 
-// start places a job, and reports whether it fitted.
-func (s *simulation) start(e *entry, usesHold bool) bool {
-	start := Start{Job: e.index, Time: s.now, BackfillUntil: s.backfillUntil(), Rough: s.rough}
-	displaces := s.head != nil && s.head.entry != e && s.displaces(e)
-	if start.Placements = s.place(e, usesHold); len(start.Placements) == 0 {
-		*s.fitOf(e, usesHold) = result{version: s.version}
-		return false
-	}
+// grant records the allocations of a gang or an instance that has been placed.
+func (s *simulation) grant(e *entry, placed []scheduler.Placement) {
 	var exit time.Time
 	if e.RunTime > 0 {
 		exit = s.now.Add(e.RunTime)
 	}
 	s.starts++
-	for i := range start.Placements {
-		s.track(e, s.newHolder(e, start.Placements, i), exit)
+	for i := range placed {
+		s.track(e, s.newHolder(e, placed, i), exit)
 	}
-	s.dequeue(e)
-	switch h := s.head; {
-	case h == nil:
-	case h.entry == e:
-		s.releaseHead()
-	case displaces && h.hold.Valid() && h.covers(start.Placements):
-		s.renewHead()
-	}
-	s.stopped = !s.visit(start)
-	return true
 }
 
 // newHolder returns the allocation for one of a job's placements.
@@ -76,7 +64,7 @@ func (s *simulation) newHolder(e *entry, placed []scheduler.Placement, i int) sc
 	key := e.asks[p.Ask].Group.Key
 	h := scheduler.HolderOf(&berthv1.Alloc{
 		Id: name + "-" + strconv.Itoa(i), Namespace: key.Namespace, Job: key.Job, Group: key.Group,
-		NodeId: p.NodeID, Assignment: p.Assignment, CreateRevision: firstRevision + s.starts,
+		NodeId: p.NodeID, Assignment: p.Assignment, CreateRevision: firstRevision + s.revision,
 	}, e.Priority)
 	if h.Endless = e.Endless; e.MaxRunTime > 0 {
 		h.Deadline = s.now.Add(e.MaxRunTime)
@@ -90,8 +78,11 @@ func (s *simulation) newHolder(e *entry, placed []scheduler.Placement, i int) sc
 // track records an allocation whose grant is in the fleet. exit is zero if it never exits.
 func (s *simulation) track(e *entry, h scheduler.Holder, exit time.Time) {
 	a, node := &allocation{Holder: h, entry: e, use: scheduler.UseOf(h.Alloc.GetAssignment())}, h.Alloc.GetNodeId()
-	s.byID[h.Alloc.GetId()], s.byNode[node] = a, append(s.byNode[node], a)
+	s.byID[h.Alloc.GetId()], s.byNode[node] = a, append(s.byNode[node], h)
 	s.byPriority[h.Priority]++
+	if e.running++; h.Ending {
+		s.stopping++
+	}
 	e.account.grant(a.use, a.Endless)
 	if s.changed(); s.cfg.Gate != nil {
 		s.cfg.Gate.Granted(e.index, h.Alloc)
@@ -105,22 +96,35 @@ func (s *simulation) track(e *entry, h scheduler.Holder, exit time.Time) {
 	}
 }
 
-// exit ends an allocation at the end of its run time, unless it has been preempted.
+// exit ends an allocation, unless it has been preempted earlier.
 func (s *simulation) exit(a *allocation) {
-	if e := a.entry; s.release(a) && e.backlog > 0 {
+	if s.byID[a.Alloc.GetId()] == nil {
+		return
+	}
+	s.release(a)
+	e := a.entry
+	switch e.running--; {
+	case a.requeues:
+		s.arrivals = append(s.arrivals, arrival{e, 1})
+	case a.evicted:
+	case e.backlog > 0:
 		e.backlog--
-		s.enqueue(e, 1)
+		s.arrivals = append(s.arrivals, arrival{e, 1})
+	case e.running+e.waiting > 0 || slices.ContainsFunc(s.arrivals, func(o arrival) bool { return o.entry == e }):
+	case s.cfg.Finished != nil || len(e.dependents) > 0:
+		s.at(s.now.Add(commitDelay), func() { s.finish(e) })
 	}
 }
 
-// release frees an allocation's grant, and reports whether it still held it.
-func (s *simulation) release(a *allocation) bool {
+// release frees an allocation's grant.
+func (s *simulation) release(a *allocation) {
 	id, node := a.Alloc.GetId(), a.Alloc.GetNodeId()
-	if s.byID[id] == nil {
-		return false
+	if a.Ending {
+		s.stopping--
 	}
 	delete(s.byID, id)
-	s.byNode[node] = slices.DeleteFunc(s.byNode[node], func(o *allocation) bool { return o == a })
+	i := s.position(a)
+	s.byNode[node] = slices.Delete(s.byNode[node], i, i+1)
 	if s.byPriority[a.Priority]--; s.byPriority[a.Priority] == 0 {
 		delete(s.byPriority, a.Priority)
 	}
@@ -129,5 +133,5 @@ func (s *simulation) release(a *allocation) bool {
 	if s.freed(); s.cfg.Gate != nil {
 		s.cfg.Gate.Released(a.entry.index, a.Alloc)
 	}
-	return true
+	s.head.noteChange(s.now)
 }

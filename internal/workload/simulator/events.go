@@ -6,6 +6,14 @@ import (
 	"time"
 )
 
+// These delays take no noticeable time. They order what happens on a server after an exit or a preemption.
+const (
+	// commitDelay passes between a job's last exit and the record that it has finished.
+	commitDelay = time.Nanosecond
+	// stopDelay passes until the victims of a preemption have exited.
+	stopDelay = 10 * time.Nanosecond
+)
+
 // event is the exit of an allocation, or else a call of run.
 type event struct {
 	at    time.Time
@@ -50,32 +58,12 @@ func (s *simulation) advance() {
 	s.now = s.events[0].at
 	s.changed()
 	s.chargePast()
-	var due []event
-	var claimants []*entry
-	timedOut := false
 	for len(s.events) > 0 && !s.events[0].at.After(s.now) {
-		e := heap.Pop(&s.events).(event)
-		if a := e.exits; a != nil && a.Deadline.Equal(s.now) && s.byID[a.Alloc.GetId()] != nil {
-			if a.Ending, timedOut = true, true; a.entry.waiting > 0 {
-				claimants = append(claimants, a.entry)
-			}
-		}
-		due = append(due, e)
-	}
-	if timedOut {
-		s.maintainHead() // servers see such an allocation stopping before it exits
-	}
-	for _, e := range due {
-		if e.exits != nil {
+		if e := heap.Pop(&s.events).(event); e.exits != nil {
 			s.exit(e.exits)
 		} else {
 			e.run()
 		}
 	}
-	// A waiting job has the first claim to the capacity of its own stopping allocations.
-	for _, e := range claimants {
-		if !s.stopped && e.waiting > 0 && s.admits(e) && !s.quotaIsHeld(e) {
-			s.start(e, s.displaces(e))
-		}
-	}
+	s.admitArrivals()
 }

@@ -13,15 +13,28 @@ type head struct {
 	entry            *entry
 	hold             *scheduler.Hold
 	planned, horizon time.Time
+	// stale is set if the hold must be replanned.
+	stale bool
+	tests tests
 	// state is valid for version.
 	state   queuepolicy.Head
 	version uint64
 }
 
-// covers reports whether capacity is held on the node of any placement.
-func (h *head) covers(placed []scheduler.Placement) bool {
-	nodes := h.hold.Nodes()
-	return slices.ContainsFunc(placed, func(p scheduler.Placement) bool { return slices.Contains(nodes, p.NodeID) })
+func (s *simulation) isHead(e *entry) bool { return s.head != nil && s.head.entry == e }
+
+// noteChange records a change that may offer a better plan. h may be nil.
+func (h *head) noteChange(now time.Time) {
+	if h != nil {
+		h.stale = h.stale || queuepolicy.RenewsHold(h.planned, now)
+	}
+}
+
+// noteOvertaking records that a job that displaces the head job uses a node. h may be nil.
+func (h *head) noteOvertaking(e *entry, node string) {
+	if h != nil && h.entry != e && !h.stale {
+		h.stale = slices.Contains(h.hold.Nodes(), node)
+	}
 }
 
 func (s *simulation) headState() queuepolicy.Head {
@@ -59,8 +72,8 @@ func (s *simulation) withHold(open bool, fn func()) {
 
 // wantsHold returns a class's first job if only capacity keeps it waiting, or nil.
 func (s *simulation) wantsHold(c *class) *entry {
-	e := s.firstAdmitted(c)
-	if e == nil || s.now.Before(c.noHoldUntil) || e.asks[0].Group.BestEffort() || !s.feasible(e) || s.overQuota(e) || s.quotaIsHeld(e) {
+	e := c.find(s.eligible)
+	if e == nil || s.now.Before(c.noHoldUntil) || e.asks[0].Group.BestEffort() || !s.feasible(e) || s.lacksQuota(e) {
 		return nil
 	}
 	return e
@@ -111,13 +124,13 @@ func (s *simulation) releaseHead() {
 	}
 }
 
-// maintainHead replans a hold that is due.
+// maintainHead releases a hold that its job cannot use, and replans one that is stale.
 func (s *simulation) maintainHead() {
 	switch h := s.head; {
 	case h == nil:
-	case !s.admits(h.entry):
+	case !s.admits(h.entry) || s.lacksQuota(h.entry):
 		s.releaseHead()
-	case s.now.Sub(h.planned) >= queuepolicy.HoldRenewal && h.hold.Valid():
+	case h.stale && h.hold.Valid():
 		s.renewHead()
 	}
 }
@@ -125,6 +138,7 @@ func (s *simulation) maintainHead() {
 func (s *simulation) renewHead() {
 	s.chargeSearch()
 	h := s.head
+	h.stale = false
 	if h.hold, h.planned = s.fleet.RenewHold(h.hold, s.holdersOn, s.now), s.now; h.hold == nil {
 		s.head = nil
 	}

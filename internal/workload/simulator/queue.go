@@ -19,19 +19,25 @@ type entry struct {
 	asks    []*scheduler.Ask
 	shapeID string
 
-	waiting, backlog int
-	// seq and class are set while the job waits.
+	running, waiting, backlog int
+	// seq and class are set while the job waits, and claim while its victims stop.
 	seq   uint64
 	class *class
+	claim *claim
+	// waits counts the times that the job has joined the queue.
+	waits int
+	// unfinished counts the jobs of After that have not finished.
+	unfinished int
+	dependents []*entry
 }
 
 func (e *entry) gang() bool { return e.asks[0].Group.Gang }
 
 // shape caches the tests of asks that fit in the same places.
 type shape struct {
-	need                       scheduler.Use
-	fits, fitsInHold, preempts result
-	feasible, holdable         result
+	need               scheduler.Use
+	outside, inHold    tests
+	feasible, holdable result
 	// borrows is valid for the version that it names.
 	borrows result
 }
@@ -62,6 +68,13 @@ type queue struct {
 	byKey   map[classKey]*class
 	shapes  map[shapeKey]*shape
 	lastSeq uint64
+	// arrivals are the asks that join the queue together, after an exit or a preemption.
+	arrivals []arrival
+}
+
+type arrival struct {
+	entry *entry
+	count int
 }
 
 func newQueue() queue { return queue{byKey: map[classKey]*class{}, shapes: map[shapeKey]*shape{}} }
@@ -83,6 +96,19 @@ func (s *simulation) shapeOf(e *entry) *shape {
 	return s.shapes[key]
 }
 
+// admitArrivals enqueues the arrivals in the order in which servers evaluate them.
+func (s *simulation) admitArrivals() {
+	s.arrivals = slices.DeleteFunc(s.arrivals, func(a arrival) bool { return len(a.entry.asks) == 0 })
+	slices.SortStableFunc(s.arrivals, func(a, b arrival) int {
+		x, y := a.entry.asks[0].Group.Key, b.entry.asks[0].Group.Key
+		return cmp.Or(cmp.Compare(x.Namespace, y.Namespace), cmp.Compare(x.Job, y.Job))
+	})
+	for _, a := range s.arrivals {
+		s.enqueue(a.entry, a.count)
+	}
+	s.arrivals = s.arrivals[:0]
+}
+
 // enqueue makes a job's asks wait n more times.
 func (s *simulation) enqueue(e *entry, n int) {
 	if n == 0 || len(e.asks) == 0 {
@@ -92,9 +118,27 @@ func (s *simulation) enqueue(e *entry, n int) {
 		s.lastSeq++
 		e.seq = s.lastSeq
 	}
-	if e.waiting += n; e.class == nil {
-		s.join(e)
+	if e.waiting += n; e.class != nil {
+		return
 	}
+	e.asks, e.shapeID = e.Asks, e.Shape
+	s.join(e)
+	if e.waits++; e.Relaxed != nil {
+		s.relaxLater(e)
+	}
+}
+
+// relaxLater relaxes a job that has just joined the queue, if it waits long enough.
+func (s *simulation) relaxLater(e *entry) {
+	waits, at := e.waits, s.now.Add(e.RelaxAfter)
+	if waits == 1 {
+		at = at.Add(-e.Waited)
+	}
+	s.at(at, func() {
+		if e.waits == waits && e.class != nil {
+			s.relax(e)
+		}
+	})
 }
 
 // dequeue records that a job's asks have been placed once.
@@ -134,14 +178,12 @@ func (s *simulation) leave(e *entry) {
 
 // relax replaces a job's asks with its relaxed ones.
 func (s *simulation) relax(e *entry) {
-	if s.head != nil && s.head.entry == e {
+	if s.isHead(e) {
 		s.releaseHead()
 	}
 	e.asks, e.shapeID = e.Relaxed, cmp.Or(e.Shape, "job "+strconv.Itoa(e.index))+" relaxed"
-	if e.class != nil {
-		s.leave(e)
-		s.join(e)
-	}
+	s.leave(e)
+	s.join(e)
 }
 
 // rank returns the position of a waiting job.
@@ -178,17 +220,26 @@ func (s *simulation) admits(e *entry) bool {
 	return s.cfg.Gate.Admits(e.index)
 }
 
-// firstAdmitted returns a class's first job that the gate admits, or nil.
-func (s *simulation) firstAdmitted(c *class) *entry {
-	if i := slices.IndexFunc(c.entries, s.admits); i >= 0 {
+// find returns a class's first job that passes a test, or nil.
+func (c *class) find(test func(*entry) bool) *entry {
+	if i := slices.IndexFunc(c.entries, test); i >= 0 {
 		return c.entries[i]
 	}
 	return nil
 }
 
+// eligible reports whether only capacity and quota keep a job waiting.
+func (s *simulation) eligible(e *entry) bool { return e.claim == nil && s.admits(e) }
+
 // startable returns a class's first job that can start now, or nil.
 func (s *simulation) startable(c *class) *entry {
-	e := s.firstAdmitted(c)
+	e := c.find(s.eligible)
+	if s.isHead(e) {
+		if (s.fits(e, true) || s.canPreempt(e)) && !s.quotaIsHeld(e) {
+			return e
+		}
+		e = c.find(func(o *entry) bool { return o != s.head.entry && s.eligible(o) })
+	}
 	switch {
 	case e == nil || !s.fits(e, true) && !s.canPreempt(e) || s.quotaIsHeld(e):
 		return nil
@@ -201,11 +252,13 @@ func (s *simulation) startable(c *class) *entry {
 		return nil
 	}
 	s.steps += len(c.entries) / fitSteps
-	i := slices.IndexFunc(c.entries, func(o *entry) bool { return o.MaxRunTime > 0 && o.MaxRunTime <= window && s.admits(o) })
-	if i < 0 || s.quotaIsHeld(c.entries[i]) {
+	e = c.find(func(o *entry) bool {
+		return o.MaxRunTime > 0 && o.MaxRunTime <= window && !s.isHead(o) && s.eligible(o)
+	})
+	if e == nil || s.quotaIsHeld(e) {
 		return nil
 	}
-	return c.entries[i]
+	return e
 }
 
 // feasible reports whether a job would fit if the nodes were empty.

@@ -8,38 +8,35 @@ func (s *simulation) overQuota(e *entry) bool {
 	return s.fleet.Quotas().OverUse(e.Namespace, &e.class.shape.need) != ""
 }
 
-// compareInNamespace orders the jobs of one namespace for its quota.
-func (s *simulation) compareInNamespace(a, b *entry) int {
-	x, y := s.rank(a), s.rank(b)
-	x.Borrows, y.Borrows = false, false
-	return s.policy.Compare(x, y)
-}
-
 // quotaIsHeld reports whether the quota that a job needs is held for a job ahead of it.
 func (s *simulation) quotaIsHeld(e *entry) bool {
-	ledger, ns := s.fleet.Quotas(), e.account.namespace
-	if !ledger.Limited(e.Namespace) {
-		return false
+	return s.quotaHold(e.account.namespace).Blocks(s.fleet.Quotas(), s.rank(e), &e.class.shape.need)
+}
+
+func (s *simulation) lacksQuota(e *entry) bool {
+	return s.quotaHold(e.account.namespace).LacksQuota(s.fleet.Quotas(), s.rank(e), &e.class.shape.need)
+}
+
+// quotaHold returns the hold on a namespace's free quota, or nil.
+func (s *simulation) quotaHold(ns *namespace) *queuepolicy.QuotaHold {
+	if ns.holdVersion == s.version {
+		return ns.hold
 	}
-	if ns.holderVersion != s.version {
-		ns.holderVersion, ns.holder = s.version, s.first(ns.classes, s.compareInNamespace, s.wantsQuota)
+	if ns.holdVersion, ns.hold = s.version, nil; !s.fleet.Quotas().Limited(ns.project.Name) {
+		return nil
 	}
-	h := ns.holder
-	if h == nil || s.compareInNamespace(h, e) >= 0 {
-		return false
+	compare := func(a, b *entry) int { return s.policy.CompareForQuota(s.rank(a), s.rank(b)) }
+	if e := s.first(ns.classes, compare, s.wantsQuota); e != nil {
+		ns.hold = &queuepolicy.QuotaHold{Job: s.rank(e), Need: e.class.shape.need, Order: s.policy, IsHead: s.isHead(e)}
 	}
-	contested := queuepolicy.Contested(h.class.shape.need, e.class.shape.need, s.head != nil && s.head.entry == h)
-	return ledger.OverUse(e.Namespace, &contested) != ""
+	return ns.hold
 }
 
 // wantsQuota returns a class's first job if it fits in the quota once the namespace's batch jobs
-// have exited, or nil.
+// or its own victims have exited, or nil.
 func (s *simulation) wantsQuota(c *class) *entry {
-	e := s.firstAdmitted(c)
-	if e == nil || !s.feasible(e) {
-		return nil
-	}
-	if missing := queuepolicy.Minus(c.shape.need, c.account.namespace.transient); s.fleet.Quotas().OverUse(e.Namespace, &missing) != "" {
+	e := c.find(s.admits)
+	if e == nil || !s.feasible(e) || e.claim == nil && !queuepolicy.Attainable(s.fleet.Quotas(), e.Namespace, c.shape.need, c.account.namespace.transient) {
 		return nil
 	}
 	return e

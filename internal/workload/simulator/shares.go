@@ -21,9 +21,9 @@ type namespace struct {
 	transient scheduler.Use
 	users     map[string]*account
 	classes   []*class
-	// holder is the job that the free quota is held for at holderVersion, or nil.
-	holder        *entry
-	holderVersion uint64
+	// hold is valid for holdVersion, and may be nil.
+	hold        *queuepolicy.QuotaHold
+	holdVersion uint64
 }
 
 // account is a user within a namespace.

@@ -30,6 +30,8 @@ type simulation struct {
 	allocations
 	shares
 	head *head // may be nil
+	// claims lists the jobs that wait for their victims to exit.
+	claims []*claim
 
 	// version counts all changes. freedAt is the version of the last one that may let a job fit,
 	// and reservedAt that of the last change to reservations.
@@ -61,7 +63,12 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 		s.track(entries[r.Job], r.Holder, r.Exit)
 	}
 	for _, e := range entries {
-		s.submit(e)
+		for _, i := range e.After {
+			entries[i].dependents = append(entries[i].dependents, e)
+		}
+		if e.unfinished = len(e.After); e.unfinished == 0 {
+			s.submit(e)
+		}
 	}
 	if h := cfg.Head; h != nil && entries[h.Job].waiting > 0 {
 		s.head = &head{entry: entries[h.Job], hold: h.Hold.CopyTo(s.fleet), planned: h.Planned, horizon: h.Horizon}
@@ -71,10 +78,24 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 
 // submit adds a job to the queue now, or at its time.
 func (s *simulation) submit(e *entry) {
-	if e.Relaxed != nil {
-		s.at(e.RelaxAt, func() { s.relax(e) })
-	}
 	s.at(e.Submit, func() { s.enqueue(e, e.Count) })
+}
+
+// finish releases the jobs that depend on one whose last allocation has exited.
+func (s *simulation) finish(e *entry) {
+	if s.cfg.Finished != nil {
+		s.cfg.Finished(e.index)
+	}
+	for _, d := range e.dependents {
+		if d.unfinished--; d.unfinished > 0 {
+			continue
+		}
+		if d.Submit.After(s.now) {
+			s.submit(d)
+		} else {
+			s.arrivals = append(s.arrivals, arrival{d, d.Count})
+		}
+	}
 }
 
 func (s *simulation) changed() { s.version++ }
@@ -103,84 +124,41 @@ func (s *simulation) reserve() {
 		}
 	}
 	s.fleet.Reserve(active)
+	s.head.noteChange(s.now)
 	s.freed()
 	if s.reservedAt = s.version; len(changes) > 0 {
 		s.at(slices.MinFunc(changes, time.Time.Compare), s.reserve)
 	}
 }
 
-// schedule starts jobs until none can start.
+// schedule gives jobs their turns until none can start.
 func (s *simulation) schedule(ctx context.Context) {
-	s.maintainHead()
 	for !s.done(ctx) {
 		if s.cfg.Budget > 0 && s.steps > s.cfg.Budget && !s.rough {
 			s.rough = true
 			s.releaseHead()
 		}
+		s.maintainHead()
 		e := s.next()
 		if e == nil {
 			return
 		}
-		s.try(e)
+		s.turn(e)
 	}
 }
 
-// next returns the first job that can start, or nil.
+// next returns the job whose turn it is, or nil.
 func (s *simulation) next() *entry {
+	if h := s.head; h != nil && !h.hold.Valid() {
+		return h.entry
+	}
+	if e := s.dueClaimant(); e != nil {
+		return e
+	}
 	if s.rough {
 		return s.nextInOrder()
 	}
-	if h := s.head; h != nil && !h.hold.Valid() {
-		if s.startable(h.entry.class) == h.entry {
-			return h.entry
-		}
-		s.replanHead()
-	}
 	return s.first(s.classes, s.compare, s.startable)
-}
-
-// try starts a job, unless it loses its place to a new hold for a job that it would overtake.
-func (s *simulation) try(e *entry) {
-	if !s.fits(e, s.mayUseHold(e)) {
-		s.preempt(e)
-		return
-	}
-	if s.protectQueue(e); s.fits(e, s.mayUseHold(e)) {
-		s.start(e, s.mayUseHold(e))
-	}
-}
-
-// place places a job's asks on the fleet, all or none.
-func (s *simulation) place(e *entry, usesHold bool) (placed []scheduler.Placement) {
-	for _, ask := range e.asks {
-		s.steps += fitSteps * ask.Count
-	}
-	s.withHold(usesHold, func() {
-		if e.gang() {
-			placed, _ = scheduler.PlaceGang(s.fleet, e.asks)
-		} else {
-			placed, _ = scheduler.Place(s.fleet, e.asks)
-		}
-	})
-	return placed
-}
-
-// fits reports whether a job can be placed now.
-func (s *simulation) fits(e *entry, usesHold bool) bool {
-	return s.test(s.fitOf(e, usesHold), func() bool {
-		placed := s.place(e, usesHold)
-		for _, p := range placed {
-			s.fleet.Undo(e.asks[p.Ask].Group, p)
-		}
-		return len(placed) > 0
-	})
-}
-
-func (s *simulation) fitOf(e *entry, usesHold bool) *result {
-	if usesHold && s.head != nil {
-		return &e.class.shape.fitsInHold
-	}
-	return &e.class.shape.fits
 }
 
 // result is the cached result of a test.

@@ -3,8 +3,7 @@
 // start times with it, and `berth sim queue` replays generated workloads.
 //
 // It decides as package plan of the servers does, whose tests compare the two. It leaves out the
-// time that placing, starting and stopping an allocation take, and offers freed capacity strictly
-// in queue order, where servers offer several nodes at a time.
+// time that placing, starting and stopping an allocation take.
 package simulator
 
 import (
@@ -41,6 +40,9 @@ type Config struct {
 	Disruptions func(scheduler.GroupKey) int
 	// Gate may be nil.
 	Gate Gate
+	// Finished is called with an index in Jobs after the job's last exit. It may change the demand of
+	// Fleet, and may be nil.
+	Finished func(job int)
 	// NoHolds starts every job that fits, as a baseline for comparisons.
 	NoHolds bool
 
@@ -58,20 +60,23 @@ type Job struct {
 	Seq uint64
 	// Submit is when the job joins the queue, if that is after Config.Now.
 	Submit time.Time
+	// After lists the jobs that must finish before this one joins the queue, as indexes in Config.Jobs.
+	After []int
 
 	// Asks are placed together: a whole gang, or else one instance. A running job without Asks does
 	// not return to the queue.
 	Asks []*scheduler.Ask
 	// Count is how many times Asks wait to be placed. Each exit of an instance adds one, until
-	// Backlog is used up, as max_parallel does.
-	Count, Backlog int
+	// Backlog is used up, as max_parallel does. MaxParallel is that setting, or zero.
+	Count, Backlog, MaxParallel int
 	// Shape is equal for jobs whose Asks fit in the same places. It may be empty, which is slower.
 	Shape string
 	// Partition is equal for jobs that compete for the same nodes. Only Rough starts depend on it.
 	Partition string
-	// Relaxed, if not nil, replaces Asks from RelaxAt on.
-	Relaxed []*scheduler.Ask
-	RelaxAt time.Time
+	// Relaxed, if not nil, replaces Asks once the job has waited for RelaxAfter. Waited is how long
+	// it has waited at Config.Now.
+	Relaxed            []*scheduler.Ask
+	RelaxAfter, Waited time.Duration
 	// Preempts is set if the job may preempt.
 	Preempts bool
 
@@ -124,7 +129,7 @@ type Gate interface {
 	Released(job int, a *berthv1.Alloc)
 }
 
-// Start is one placement of a job's Asks.
+// Start is one placement of a job's Asks: a gang, or one instance.
 type Start struct {
 	// Job is an index in Config.Jobs.
 	Job        int

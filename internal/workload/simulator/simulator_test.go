@@ -97,8 +97,13 @@ func TestReservationDelaysAStart(t *testing.T) {
 
 func TestRelaxedAsksApplyFromTheirTime(t *testing.T) {
 	picky := job(t, "picky", 4, 10)
-	picky.Relaxed, picky.RelaxAt = job(t, "picky", 2, 10).Asks, minute(5)
+	picky.Relaxed, picky.RelaxAfter, picky.Waited = job(t, "picky", 2, 10).Asks, 8*time.Minute, 3*time.Minute
 	wantStarts(t, Config{Jobs: []Job{job(t, "first", 2, 60), picky}}, "first@0 picky@5")
+}
+
+func TestDependentJoinsTheQueueAfterItsJobs(t *testing.T) {
+	last := job(t, "last", 1, 10, func(j *Job) { j.After = []int{1, 2} })
+	wantStarts(t, Config{Jobs: []Job{last, job(t, "a", 1, 10), job(t, "b", 1, 30)}}, "a@0 b@0 last@30")
 }
 
 // oneAtATime admits the jobs below index 2 only while none of them runs.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -150,10 +151,7 @@ func (l *Loop) feasible(c *queue.Class) bool {
 // its next instance at that point, it would keep the freed capacity regardless of its rank.
 func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
 	queued := l.blocked.Get(j.key.inQueue())
-	if queued == nil || queued.Offers > 0 || j.retry || len(j.evals)+len(j.claims) > 0 || len(l.dirtyNodes)+len(l.dirtyQuotas) == 0 {
-		return false
-	}
-	if len(asks) != len(queued.Waiters) {
+	if queued == nil || l.hasTurn(j) || len(asks) != len(queued.Waiters) {
 		return false
 	}
 	for i, w := range queued.Waiters {
@@ -164,12 +162,16 @@ func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
 	return true
 }
 
-// yield returns the rest of a job's asks to the queue although they may fit, so that another
-// namespace or user gets its share first.
-func (l *Loop) yield(j *job, set *askSet) {
-	j.work.markUnplaced(set, nil)
-	j.work.silent = true
-	l.enqueueAsks(j, []*askSet{set}, nil)
+// yield returns a job's asks to the queue although they may fit, so that the jobs ahead of it go
+// first. If there are several sets, they form one gang.
+func (l *Loop) yield(j *job, sets ...*askSet) {
+	for _, set := range sets {
+		j.work.markUnplaced(set, nil)
+	}
+	if j.work.silent = true; j.blockedEval == nil {
+		j.explained = time.Time{} // there is no explanation to keep
+	}
+	l.enqueueAsks(j, sets, nil)
 	l.yielded[j] = struct{}{}
 }
 
@@ -181,6 +183,7 @@ func (l *Loop) leaveQueue(j *job) {
 	}
 	l.blocked.Remove(j.key.inQueue())
 	delete(l.yielded, j)
+	delete(l.awaited, j)
 	j.ageClaims()
 	l.releaseClaims(j)
 	if l.head != nil && l.head.job == j {

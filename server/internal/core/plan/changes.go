@@ -31,6 +31,7 @@ func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
 	if !l.recovery.failures[j.key].covers(spec) {
 		l.recovery.attribute(suspect{job: j}, func() {
 			j.bounded, j.standby = slices.ContainsFunc(spec.GetGroups(), bounded), hasStandby(spec)
+			j.refills = slices.ContainsFunc(spec.GetGroups(), func(g *berthv1.Group) bool { return g.GetMaxParallel() > 0 })
 			j.placementGroups = scheduler.Companies(spec)
 			l.fleet.Join(spec)
 			l.demand.record(j, spec)
@@ -202,6 +203,7 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 		}
 	}
 	l.wakeClaimants(id, now)
+	l.head.noteChange(now)
 	if after != nil {
 		l.markNodeFreed(id)
 	}
@@ -259,6 +261,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 		l.markNodeFreed(row.NodeID())
 		l.wakeClaimants(row.NodeID(), now)
 		l.markQuotaFreed(row.Namespace())
+		l.head.noteChange(now)
 	}
 	if j.endless {
 		delete(l.quotas.permanent, j.key.namespace)
@@ -284,6 +287,9 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 		}
 		if j.needsEvaluation(before, after) {
 			l.schedule(j, l.debounceTime(j, now), berthv1.Evaluation_alloc_changed)
+			if after.Terminal() && (j.refills || after.Evicted()) {
+				l.await(j) // it may ask for another instance
+			}
 		}
 	}
 }
@@ -348,6 +354,7 @@ func (l *Loop) applyJobChange(before, after *berthv1.Job, now time.Time) {
 	}
 	if before.GetSpecRevision() != after.GetSpecRevision() && before != nil {
 		l.occupancy.invalidateAll()
+		l.head.noteChange(now)
 		l.markEvictable(j)
 	}
 	scaled := before.GetSpecRevision() == after.GetSpecRevision() && !before.SameCounts(after)

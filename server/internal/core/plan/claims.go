@@ -89,7 +89,7 @@ func (j *job) ageClaims() {
 // wakeClaimants retries the jobs with a claim on a node that has changed or freed capacity.
 func (l *Loop) wakeClaimants(node string, now time.Time) {
 	for _, c := range l.claims[node] {
-		l.wakeInOrder(c.job)
+		l.await(c.job)
 		l.retry(c.job, now)
 	}
 }

@@ -27,6 +27,10 @@ type cluster struct {
 	store *state.Store
 	fsm   *fsm.FSM
 	loop  *Loop
+	// tuning applies to the next call of lead.
+	tuning Tuning
+	// latency is logDelay, unless a test changes it before lead.
+	latency time.Duration
 
 	mu      sync.Mutex
 	index   uint64
@@ -38,7 +42,7 @@ type cluster struct {
 }
 
 func newCluster(t testing.TB) *cluster {
-	c := &cluster{t: t, store: state.New()}
+	c := &cluster{t: t, store: state.New(), latency: logDelay}
 	c.fsm = fsm.New(c.store, func(err error) { t.Error(err) })
 	c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "test"}}})
 	return c
@@ -75,7 +79,7 @@ func (c *cluster) write(entry *berthv1.LogEntry, before <-chan struct{}) (fsm.Re
 			return fsm.Result{}, err
 		}
 	}
-	time.Sleep(logDelay)
+	time.Sleep(c.latency)
 	if before != nil {
 		<-before
 	}
@@ -257,7 +261,7 @@ func withLoop(t *testing.T, test func(c *cluster)) {
 func (c *cluster) lead() func() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	c.loop = New(Config{Store: c.store, Proposer: c, Logger: slog.New(slog.DiscardHandler)})
+	c.loop = New(Config{Store: c.store, Proposer: c, Logger: slog.New(slog.DiscardHandler), Tuning: c.tuning})
 	go func() {
 		defer close(done)
 		_ = c.loop.Run(ctx)

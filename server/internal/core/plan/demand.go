@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"maps"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 )
@@ -12,6 +14,8 @@ type demand struct {
 	total     int // instances requested
 	published int // total at the last update of the fleet
 	changed   int // instances added or removed since then
+	// current is the argument of the last update.
+	current []scheduler.Wanted
 }
 
 // jobDemand is the demand of one job version.
@@ -30,12 +34,7 @@ func (d *demand) record(j *job, spec *berthv1.Job) {
 	if ok && !finished && before.version == spec.GetVersion() {
 		return
 	}
-	for _, w := range before.wanted {
-		d.total -= w.Count
-		d.changed += w.Count
-	}
-	delete(d.byJob, j.key)
-	if finished {
+	if d.remove(j.key); finished {
 		return
 	}
 	wanted := devicesWanted(j, spec)
@@ -52,13 +51,28 @@ func (d *demand) record(j *job, spec *berthv1.Job) {
 	d.byJob[j.key] = jobDemand{spec.GetVersion(), wanted}
 }
 
+func (d *demand) remove(key jobKey) {
+	for _, w := range d.byJob[key].wanted {
+		d.total -= w.Count
+		d.changed += w.Count
+	}
+	delete(d.byJob, key)
+}
+
+// clone returns a copy that can be changed independently.
+func (d *demand) clone() demand {
+	c := *d
+	c.byJob = maps.Clone(d.byJob)
+	return c
+}
+
 // publish updates the fleet if the demand has changed enough.
 func (d *demand) publish(f *scheduler.Fleet) {
 	if d.changed == 0 || d.changed*demandStep < d.published {
 		return
 	}
-	d.published, d.changed = d.total, 0
-	f.SetDemand(d.all())
+	d.published, d.changed, d.current = d.total, 0, d.all()
+	f.SetDemand(d.current)
 }
 
 func (d *demand) all() []scheduler.Wanted {

@@ -49,7 +49,7 @@ func (l *Loop) copyHolds(d *dryRun, sets []*askSet, caller *berthv1.Author, now 
 	for _, hold := range closed {
 		hold.CopyTo(d.fleet)
 	}
-	if h := l.quotaHoldIn(key.namespace); h.job != existing && h.precedes(d.rank) {
+	if h := l.quotaHoldIn(key.namespace); h.job != existing && h.Precedes(d.rank) {
 		d.quota = h
 	}
 	j.subject = subjectOf(d.spec, j.user)
@@ -234,7 +234,7 @@ func (d *dryRun) place(sets []*askSet, atomic bool) {
 		}
 		return
 	}
-	if first, need := minimalAsks(sets); !sets[0].replaces && d.quota.contests(d.fleet.Quotas(), &need) && d.fleet.CanEverFit(first) {
+	if first, need := minimalAsks(sets); !sets[0].replaces && d.quota.Contests(d.fleet.Quotas(), &need) && d.fleet.CanEverFit(first) {
 		for _, set := range sets {
 			d.outcomes[set.name()].Explanation = d.quota.explanation()
 		}

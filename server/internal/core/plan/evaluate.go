@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
 )
@@ -36,7 +37,9 @@ type work struct {
 	// keptWaiting is set if the job's asks stayed in the queue without an attempt to place them.
 	keptWaiting bool
 	// rivals compete for the capacity offered to the job.
-	rivals rivals
+	rivals queuepolicy.Rivals
+	// outOfTurn is set if the job's asks must join the queue before they are placed.
+	outOfTurn bool
 }
 
 // drop abandons the remaining work, because its inputs have changed.
@@ -83,13 +86,14 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 		}
 		w.asks, w.silent = nil, true
 	} else {
+		w.outOfTurn = l.takesTurn(j, w)
 		l.blocked.Remove(j.key.inQueue())
 		delete(l.yielded, j)
 	}
-	if len(j.evals) == 0 && (l.quotas.fairShare || l.quotas.users != nil) {
+	if len(j.evals) == 0 && l.ordersByShares() {
 		w.rivals = j.rivals
 	}
-	j.evals, j.rolling, j.retry, j.rivals, j.wakeOrder = nil, result.Rolling, false, rivals{}, 0
+	j.evals, j.rolling, j.retry, j.rivals, j.wakeOrder = nil, result.Rolling, false, queuepolicy.Rivals{}, 0
 	if !result.Wake.IsZero() {
 		l.schedule(j, result.Wake, berthv1.Evaluation_timer)
 	}
@@ -132,6 +136,12 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 		case l.paused:
 			l.block(j, set, &berthv1.Explanation{Remedies: []string{"the scheduler is paused: resume it with berth operator scheduler set -paused=false"}})
 			w.asks = w.asks[1:]
+		case w.outOfTurn && w.spec.GetGang():
+			l.yield(j, w.asks...)
+			w.asks = nil
+		case w.outOfTurn:
+			l.yield(j, set)
+			w.asks = w.asks[1:]
 		case w.spec.GetGang():
 			l.bindVolumes(j, w.asks[1:])
 			n += l.placeGang(j, b, w.asks)
@@ -139,8 +149,8 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 		case set.group.Gang:
 			n += l.placeGang(j, b, w.asks[:1])
 			w.asks = w.asks[1:]
-		case w.rivals.exist() && set.asks[0].Node == "" && !set.replaces:
-			if n += l.placeSome(j, b, set, min(l.placementLimit(j, slice-n), l.fairCount(j, set, w.rivals))); set.remaining > 0 {
+		case w.rivals.Exist() && set.asks[0].Node == "" && !set.replaces:
+			if n += l.placeSome(j, b, set, min(l.placementLimit(j, slice-n), l.fairCount(j, set))); set.remaining > 0 {
 				l.yield(j, set)
 			}
 			w.asks = w.asks[1:]

@@ -39,6 +39,13 @@ func withLongQueue(b *testing.B, run func(*cluster)) {
 	run(c)
 }
 
+// finishedEarly returns a history in which a job used a third of its limit. The expected starts then
+// need a simulation of their own.
+func (c *cluster) finishedEarly() []runtimes.Sample {
+	kind := runtimes.KindOf(c.job("job-0"), c.store.View().NamespaceID("default"), "")
+	return []runtimes.Sample{{Kind: kind, RunTime: kind.Limit / 3}}
+}
+
 // BenchmarkForecast measures one forecast of 10,000 waiting jobs.
 func BenchmarkForecast(b *testing.B) {
 	withLongQueue(b, func(c *cluster) {
@@ -51,7 +58,7 @@ func BenchmarkForecast(b *testing.B) {
 		var starts map[jobKey]startTimes
 		before := cpuTime()
 		for b.Loop() {
-			starts = newModel(s, nil).forecast(b.Context(), nil)
+			starts = newModel(s, c.finishedEarly()).forecast(b.Context(), nil)
 		}
 		bounded := 0
 		for _, times := range starts {
@@ -62,7 +69,7 @@ func BenchmarkForecast(b *testing.B) {
 		b.ReportMetric((cpuTime()-before).Seconds()*1000/float64(b.N), "cpu-ms/op")
 		b.ReportMetric(inLoop.Seconds()*1000, "in-loop-ms")
 		b.ReportMetric(100*float64(len(starts))/float64(len(s.waiting)), "expected-%")
-		b.ReportMetric(float64(bounded), "jobs-with-start-by")
+		b.ReportMetric(100*float64(bounded)/float64(len(s.waiting)), "start-by-%")
 	})
 }
 
@@ -70,7 +77,7 @@ func BenchmarkForecast(b *testing.B) {
 // queue of 10,000 jobs every second, with and without start times. Each takes a minute.
 func BenchmarkRateWhileForecasting(b *testing.B) {
 	withLongQueue(b, func(c *cluster) {
-		f := c.forecaster(new([]runtimes.Sample))
+		f := c.forecaster(new(c.finishedEarly()))
 		var with, without int
 		for b.Loop() {
 			without += c.runSmallJobs(30*time.Second, c.loop.Queue)

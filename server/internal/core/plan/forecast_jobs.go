@@ -22,25 +22,30 @@ type plannedJob struct {
 // A held job never starts.
 func (m *model) addWaiting(planned []plannedJob) {
 	seqs := map[jobKey]uint64{}
-	replaced := func(spec *berthv1.Job) bool {
-		return slices.ContainsFunc(planned, func(p plannedJob) bool { return keyOf(p.spec) == keyOf(spec) })
-	}
 	for _, w := range m.waiting {
 		key := w.asks[0].Group.Key
 		spec := m.view.Job(key.Namespace, key.Job)
-		if seqs[keyOf(spec)] = w.seq; spec != nil && !spec.GetHeld() && !m.beginsLater(spec) && !replaced(spec) {
+		if seqs[keyOf(spec)] = w.seq; spec != nil && !spec.GetHeld() && !m.beginsLater(spec) && !replaces(planned, spec) {
 			m.add(spec, w)
 		}
 	}
 	for spec := range m.view.Jobs("", "") {
-		idle := spec.GetStatus() == berthv1.Job_pending && !spec.GetStopped() && !spec.GetHeld()
-		if idle && m.beginsLater(spec) && len(spec.GetDependsOn()) == 0 && !replaced(spec) {
+		if mayStart(spec) && m.beginsLater(spec) && len(m.unfinishedDependencies(spec)) == 0 && !replaces(planned, spec) {
 			m.addFromSpec(spec, 0, firstInstances)
 		}
 	}
 	for _, p := range planned {
 		m.addFromSpec(p.spec, seqs[keyOf(p.spec)], func(g *berthv1.Group) int { return p.wanted[g.GetName()] })
 	}
+}
+
+func replaces(planned []plannedJob, spec *berthv1.Job) bool {
+	return slices.ContainsFunc(planned, func(p plannedJob) bool { return keyOf(p.spec) == keyOf(spec) })
+}
+
+// mayStart reports whether a job has not started, and needs no command to do so.
+func mayStart(spec *berthv1.Job) bool {
+	return spec.GetStatus() == berthv1.Job_pending && !spec.GetStopped() && !spec.GetHeld()
 }
 
 func (m *model) beginsLater(spec *berthv1.Job) bool {
@@ -65,7 +70,7 @@ func (m *model) addFromSpec(spec *berthv1.Job, seq uint64, wanted func(*berthv1.
 			continue
 		}
 		w := m.asksOf(spec, g)
-		if w.count, w.seq, w.since = wanted(g), seq, m.now; spec.GetGang() || g.GetGang() {
+		if w.count, w.seq = wanted(g), seq; spec.GetGang() || g.GetGang() {
 			w.count = 1
 		}
 		if len(w.asks) > 0 {
@@ -105,7 +110,7 @@ func (m *model) add(spec *berthv1.Job, w waitingAsks) int {
 		MaxRunTime: limit, RunTime: limit, Endless: endless(spec),
 	}
 	if m.beginsLater(spec) {
-		j.Submit, w.since = spec.GetBeginTime().AsTime(), spec.GetBeginTime().AsTime()
+		j.Submit = spec.GetBeginTime().AsTime()
 	}
 	for _, ask := range w.asks {
 		m.index[ask.Group.Key] = i
@@ -116,8 +121,11 @@ func (m *model) add(spec *berthv1.Job, w waitingAsks) int {
 	if w.private {
 		j.Shape = ""
 	}
-	if len(w.asks) > 0 && w.asks[0].Group.LocalityWait() > 0 && w.count > 0 {
-		j.Relaxed, j.RelaxAt = withoutLocality(spec, w.asks), w.since.Add(w.asks[0].Group.LocalityWait())
+	if len(w.asks) > 0 && w.asks[0].Group.LocalityWait() > 0 {
+		j.Relaxed, j.RelaxAfter = withoutLocality(spec, w.asks), w.asks[0].Group.LocalityWait()
+	}
+	if !w.since.IsZero() {
+		j.Waited = m.now.Sub(w.since)
 	}
 	if j.Preempts && w.count > 0 {
 		m.preemptor = max(m.preemptor, j.Priority)
@@ -215,7 +223,7 @@ func (m *model) addInstances(spec *berthv1.Job, inFlight []*berthv1.Alloc) {
 	}
 	for row := range m.view.AllocRowsByJob(spec.GetNamespace(), spec.GetName()) {
 		completed := row.Status() == berthv1.Alloc_complete && row.Wanted()
-		if completed || row.JobVersion() == spec.GetVersion() || row.HoldsGrant() {
+		if !row.Evicted() && (completed || row.JobVersion() == spec.GetVersion() || row.HoldsGrant()) { // a victim runs again
 			begin(row.Group(), row.Index())
 		}
 		if completed && sampled < runtimes.Recent {
@@ -226,6 +234,7 @@ func (m *model) addInstances(spec *berthv1.Job, inFlight []*berthv1.Alloc) {
 	for _, g := range spec.GetGroups() {
 		if i, ok := m.index[scheduler.GroupKey{Namespace: spec.GetNamespace(), Job: spec.GetName(), Group: g.GetName()}]; ok && g.GetMaxParallel() > 0 {
 			j := &m.config.Jobs[i]
+			j.MaxParallel = int(g.GetMaxParallel())
 			j.Backlog = max(0, scheduler.GroupCount(g)-len(begun[g.GetName()])-j.Count)
 		}
 	}

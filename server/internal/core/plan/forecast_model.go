@@ -11,8 +11,13 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// forecastBudget limits one simulation; see simulator.Config.Budget.
-const forecastBudget = 5_000_000
+// These limit one simulation; see simulator.Config.Budget.
+const (
+	// estimateBudget is for the expected starts, whose run times are uncertain anyway, and for a caller who waits for an answer.
+	estimateBudget = 5_000_000
+	// queueBudget is for the latest starts of the whole queue.
+	queueBudget = 120_000_000
+)
 
 // model is a snapshot in the terms of the simulator.
 type model struct {
@@ -33,7 +38,7 @@ type model struct {
 // newModel returns the model of a snapshot. planned lists jobs to add in place of their stored versions.
 func newModel(s *snapshot, finished []runtimes.Sample, planned ...plannedJob) *model {
 	m := &model{snapshot: s, limits: limitsCache{}, index: map[scheduler.GroupKey]int{}, samples: slices.Clip(finished), config: simulator.Config{
-		Now: s.now, Past: s.past, Reservations: slices.Collect(s.view.Reservations()), Namespaces: map[string]simulator.Namespace{}, Budget: forecastBudget,
+		Now: s.now, Past: s.past, Reservations: slices.Collect(s.view.Reservations()), Namespaces: map[string]simulator.Namespace{}, Budget: estimateBudget,
 	}}
 	for ns := range s.view.Namespaces() {
 		m.config.Namespaces[ns.GetName()] = simulator.Namespace{ID: ns.GetId(), Weight: ns.GetWeight()}
@@ -41,7 +46,9 @@ func newModel(s *snapshot, finished []runtimes.Sample, planned ...plannedJob) *m
 	}
 	m.config.FairShare = s.view.SchedulerConfig().GetFairShare()
 	m.addWaiting(planned)
+	dependents := m.addDependents(planned)
 	m.addRunning()
+	m.linkDependents(dependents)
 	if i, ok := m.index[s.headGroup]; ok && s.head != nil && m.specs[i] == s.view.Job(s.headGroup.Namespace, s.headGroup.Job) {
 		m.config.Head = new(*s.head)
 		m.config.Head.Job = i
@@ -92,12 +99,24 @@ func (m *model) estimated() simulator.Config {
 
 // forecast returns the start times of one waiting job, or of all if only is nil.
 func (m *model) forecast(ctx context.Context, only *jobKey) map[jobKey]startTimes {
-	expected, latest := m.play(ctx, m.estimated(), only, true), m.play(ctx, m.config, only, false)
+	limits, estimated := m.config, m.estimated()
+	if only == nil {
+		limits.Budget = queueBudget
+	}
+	latest := m.play(ctx, limits, only, true)
+	expected := latest
+	if !sameRunTimes(limits, estimated) {
+		expected = m.play(ctx, estimated, only, true)
+	}
 	all := map[jobKey]startTimes{}
 	for _, spec := range m.specs {
 		key := keyOf(spec)
 		t, by := cmp.Or(expected[key].Time, latest[key].Time), latest[key].Time
-		if !by.IsZero() && by.Before(t) { // earlier exits can close a gap for backfill
+		switch {
+		case by.IsZero() || !by.Before(t):
+		case expected[key].Rough: // it ignores backfill
+			t = by
+		default: // earlier exits can close a gap for backfill
 			by = t
 		}
 		if !t.IsZero() {
@@ -105,6 +124,27 @@ func (m *model) forecast(ctx context.Context, only *jobKey) map[jobKey]startTime
 		}
 	}
 	return all
+}
+
+// sameRunTimes reports whether two configurations of one model have the same exits.
+func sameRunTimes(a, b simulator.Config) bool {
+	return slices.EqualFunc(a.Jobs, b.Jobs, func(x, y simulator.Job) bool { return x.RunTime == y.RunTime }) &&
+		slices.EqualFunc(a.Running, b.Running, func(x, y simulator.Running) bool { return x.Exit.Equal(y.Exit) })
+}
+
+// lowerDemand returns a function that removes a job's demand for devices when its last group has finished.
+func (m *model) lowerDemand(fleet *scheduler.Fleet) func(job int) {
+	demand, groups := m.demand.clone(), map[jobKey]int{}
+	for _, spec := range m.specs {
+		groups[keyOf(spec)]++
+	}
+	return func(job int) {
+		key := keyOf(m.specs[job])
+		if groups[key]--; groups[key] == 0 {
+			demand.remove(key)
+			demand.publish(fleet)
+		}
+	}
 }
 
 // play returns the first start of one waiting job, or of all if only is nil. It stops at the first
@@ -120,6 +160,9 @@ func (m *model) play(ctx context.Context, cfg simulator.Config, only *jobKey, ro
 		return nil
 	}
 	cfg.Fleet, cfg.Gate = m.fleet(), m.gate(cfg.Jobs)
+	if m.demand.total > 0 {
+		cfg.Finished = m.lowerDemand(cfg.Fleet)
+	}
 	_ = simulator.Run(ctx, cfg, func(s simulator.Start) bool { // the starts until a cancellation are valid
 		if s.Rough && !rough {
 			return false

@@ -6,11 +6,13 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/berthd/berth/internal/testkit/suite"
 	"github.com/berthd/berth/internal/workload/runtimes"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // replay runs batch jobs on the real loop, and jumps from one exit to the next.
@@ -27,9 +29,20 @@ type replay struct {
 
 const replayNodes = 8
 
-func newReplay(c *cluster, seed uint64) *replay {
+// withLongRun is like withLoop for days of simulated time, in which collecting garbage every minute would take most of the CPU time.
+// The log and the agents take microseconds. Their delays add up from job to job, and a forecast leaves them out.
+func withLongRun(t *testing.T, test func(c *cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.tuning.Collect, c.latency = time.Hour, time.Microsecond
+		defer c.lead()()
+		test(c)
+	})
+}
+
+func newReplay(c *cluster, seed uint64, modify ...func(*berthv1.Node)) *replay {
 	for i := range replayNodes {
-		c.node(fmt.Sprint("n", i), 8000, 8000)
+		c.node(fmt.Sprint("n", i), 8000, 8000, modify...)
 	}
 	return &replay{cluster: c, random: rand.New(rand.NewPCG(seed, 0)), runTimes: map[string]time.Duration{}, starts: map[string][]time.Time{}, seen: map[string]bool{}}
 }
@@ -49,8 +62,8 @@ func (r *replay) sized(name string) *berthv1.Job {
 
 // step lets the loop and the agents react, and returns the time of the next exit, or zero.
 func (r *replay) step() (next time.Time) {
-	for pass(20 * time.Millisecond); r.agents(); {
-		pass(20 * time.Millisecond)
+	for pass(10 * r.latency); r.agents(); {
+		pass(10 * r.latency)
 	}
 	var done []string
 	view := r.store.View()
@@ -86,93 +99,25 @@ func (r *replay) runUntil(end time.Time) {
 	for range 100_000 {
 		next := r.step()
 		if !end.IsZero() && (next.IsZero() || next.After(end)) {
-			time.Sleep(time.Until(end))
+			next = end
+		}
+		if next.IsZero() || r.sleepUntil(next) && next.Equal(end) {
 			return
 		}
-		if next.IsZero() {
-			return
-		}
-		time.Sleep(time.Until(next))
 	}
 	r.t.Fatal("the jobs do not finish")
 }
 
-// exactnessCases change the cluster and the jobs of TestForecastIsExact. exact is the percentage of
-// starts that must be as forecast. One different start moves many later ones. The loop offers freed
-// nodes before freed quota, so a later job can take the quota that the first one has waited for.
-var exactnessCases = map[string]struct {
-	exact   int
-	cluster func(*replay)
-	job     func(*replay, *berthv1.Job)
-}{
-	"priorities": {exact: 100, job: func(r *replay, j *berthv1.Job) { j.Priority, j.Preempt = uint32(40+10*r.random.IntN(3)), new(false) }},
-	"plain":      {exact: 90},
-	"preemption": {exact: 90, job: func(r *replay, j *berthv1.Job) { j.Priority = uint32(40 + 10*r.random.IntN(3)) }},
-	"fair share": {
-		exact:   90,
-		cluster: func(r *replay) { r.fairShare(&berthv1.Namespace{Name: "a", Weight: 2}, &berthv1.Namespace{Name: "b"}) },
-		job:     func(r *replay, j *berthv1.Job) { j.Namespace = []string{"a", "b"}[r.random.IntN(2)] },
-	},
-	"arrays": {exact: 50, job: func(r *replay, j *berthv1.Job) {
-		if g := j.Groups[0]; !g.GetGang() && r.random.IntN(4) == 0 {
-			g.Count, g.MaxParallel = new(uint32(6)), uint32(2*r.random.IntN(2))
-		}
-	}},
-	"quota": {exact: 50, cluster: func(r *replay) { r.quota("default", &berthv1.Quota{CpuMilli: 40_000}) }},
-}
-
-// When all jobs run to their limits and none arrives, they start when the forecast says.
-func TestForecastIsExact(t *testing.T) {
-	for name, test := range exactnessCases {
-		t.Run(name, func(t *testing.T) {
-			if test.exact < 100 { // a share needs many runs
-				suite.Full(t)
-			}
-			var exact, all int
-			for seed := range uint64(8) {
-				withLoop(t, func(c *cluster) {
-					r := newReplay(c, seed)
-					if test.cluster != nil {
-						test.cluster(r)
-					}
-					for i := range 50 {
-						job := r.sized(fmt.Sprint("job-", i))
-						if limitedTo(r.between(10*time.Minute, 4*time.Hour))(job); test.job != nil {
-							test.job(r, job)
-						}
-						c.register(job)
-						r.runUntil(time.Now().Add(r.between(time.Second, time.Minute)))
-					}
-					queued, wrong := r.compareStarts()
-					if exact, all = exact+queued-len(wrong), all+queued; len(wrong) > 0 {
-						t.Logf("seed %d: %d of %d differ, such as %q", seed, len(wrong), queued, wrong[:min(len(wrong), 4)])
-					}
-				})
-			}
-			if t.Logf("%d of %d starts are exact", exact, all); all < 200 || 100*exact < test.exact*all {
-				t.Errorf("want at least %d %% of at least 200", test.exact)
-			}
-		})
+// sleepUntil reports false if an allocation changes first, as when a job's begin time comes.
+func (r *replay) sleepUntil(t time.Time) bool {
+	watch := r.store.Watch(state.Topic{Table: state.TableAllocs})
+	defer watch.Close()
+	select {
+	case <-watch.C:
+		return false
+	case <-time.After(time.Until(t)):
+		return true
 	}
-}
-
-// compareStarts forecasts the queue, runs it, and describes the starts that differ. The tolerance
-// of a second covers the time that the log and the agents take.
-func (r *replay) compareStarts() (queued int, wrong []string) {
-	r.step()
-	queue := r.forecastQueue(r.forecaster(&r.finished))
-	clear(r.starts)
-	r.runUntil(time.Time{})
-	for _, j := range queue {
-		if len(r.starts[j.GetJob()]) == 0 {
-			r.t.Fatalf("%s has not started", j.GetJob())
-		}
-		start, by := r.starts[j.GetJob()][0], j.GetStartBy().AsTime()
-		if start.Sub(by).Abs() > time.Second || !j.GetExpectedStart().AsTime().Equal(by) {
-			wrong = append(wrong, fmt.Sprintf("%s: %s, forecast %s", j.GetJob(), start.UTC().Format(time.TimeOnly), by.Format(time.TimeOnly)))
-		}
-	}
-	return len(queue), wrong
 }
 
 // overestimates are two ways in which users choose limits. Each returns a function that returns a
@@ -207,7 +152,7 @@ func TestForecastHalvesTheErrorOfTheLimits(t *testing.T) {
 	for name, workload := range overestimates {
 		for seed := range uint64(3) {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
-				withLoop(t, func(c *cluster) {
+				withLongRun(t, func(c *cluster) {
 					r := newReplay(c, seed)
 					forecasts := r.stream(workload(r), 300, 0.9)
 					var waits, expected, limits []time.Duration

@@ -25,7 +25,8 @@ type snapshot struct {
 	head      *simulator.Head
 	headGroup scheduler.GroupKey
 	// past is nil unless the order weighs past use.
-	past *queuepolicy.PastUse
+	past   *queuepolicy.PastUse
+	demand demand
 }
 
 // waitingAsks are asks that must fit together, and wait to do so count times.
@@ -45,6 +46,7 @@ func (l *Loop) snapshot(now time.Time) *snapshot {
 		return nil
 	}
 	s := &snapshot{now: now.Round(0), view: l.view, stopping: maps.Clone(l.occupancy.stopping), waiting: make([]waitingAsks, 0, l.blocked.Len())}
+	s.demand = l.demand.clone()
 	for _, p := range l.pending {
 		s.pending = append(s.pending, p)
 	}
@@ -81,6 +83,7 @@ func (l *Loop) snapshot(now time.Time) *snapshot {
 // fleet returns a new fleet with the snapshot's grants.
 func (s *snapshot) fleet() *scheduler.Fleet {
 	fleet := fleetOf(s.view, s.now)
+	fleet.SetDemand(s.demand.current)
 	for i := range s.pending {
 		fleet.ChangeAlloc(nil, s.pending[i].alloc())
 	}

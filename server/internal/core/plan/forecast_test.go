@@ -189,3 +189,25 @@ func TestForecastPreemptsOnlyWhereLimitsAllowIt(t *testing.T) {
 		c.wantStarts(c.forecaster(new([]runtimes.Sample)), "high:60/60")
 	})
 }
+
+func TestJobsBeyondTheBudgetHaveBothTimes(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.node("n1", 4000, 4000)
+		for i := range 20 {
+			c.submitBatch(fmt.Sprint("job-", i), 1, 4000, time.Hour)
+		}
+		var s *snapshot
+		if err := c.loop.inbox.call(c.t.Context(), &request{run: func(now time.Time) { s = c.loop.snapshot(now) }}); err != nil {
+			c.t.Fatal(err)
+		}
+		m, last := newModel(s, c.finishedEarly()), jobKey{"default", "job-19"}
+		m.config.Budget = 600
+		if !m.play(c.t.Context(), m.config, &last, true)[last].Rough {
+			c.t.Fatal("the budget is not spent")
+		}
+		times := m.forecast(c.t.Context(), &last)[last]
+		if got := startsIn(notBefore(times.expected, s.now), notBefore(times.by, s.now)); got != "380/1140" {
+			c.t.Errorf("got %s, want 380/1140", got)
+		}
+	})
+}

@@ -30,8 +30,12 @@ type head struct {
 	start time.Time
 	// horizon is the last deadline of the first hold; see queuepolicy.Head.
 	horizon time.Time
-	// stale is set once another job has taken held capacity other than by backfill.
+	// need is the least usage of asks.
+	need scheduler.Use
+	// stale is set once another job has taken held capacity other than by backfill, or a better plan may exist.
 	stale bool
+	// usageChanged is set after a placement or an exit, which may change the shares.
+	usageChanged bool
 	// woken is set between the completion of the hold and the job's next evaluation.
 	woken bool
 }
@@ -43,15 +47,32 @@ func (h *head) state() queuepolicy.Head {
 // covers reports whether capacity is held on a node. h may be nil.
 func (h *head) covers(node string) bool { return h != nil && h.nodes[node] }
 
+// noteChange records a change that may offer a better plan. h may be nil.
+func (h *head) noteChange(now time.Time) {
+	if h != nil {
+		h.stale, h.usageChanged = h.stale || queuepolicy.RenewsHold(h.planned, now), true
+	}
+}
+
+// noteUsage records a placement. h may be nil.
+func (h *head) noteUsage() {
+	if h != nil {
+		h.usageChanged = true
+	}
+}
+
 // overtaken returns the first waiter that is ahead of rank and needs a hold but has none, or nil.
 // A nil rank is behind all jobs.
 func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 	if l.blocked.Len() == 0 {
 		return nil
 	}
-	order := l.order()
+	order, holds := l.order(), quotaHolds{}
 	w := l.blocked.First(order, queue.Search{Before: rank, Pick: func(c *queue.Class) *queue.Waiter {
-		if c.OverQuota() || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || c.Group.BestEffort() || len(l.jobOf(c.Oldest().Job).claims) > 0 || l.capped(c) {
+		if c.OverQuota() || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || c.Group.BestEffort() {
+			return nil
+		}
+		if j := l.jobOf(c.Oldest().Job); len(j.claims) > 0 || l.capped(c) || l.lacksQuota(holds, j, &c.Unit) {
 			return nil
 		}
 		return c.Oldest()
@@ -82,7 +103,7 @@ func (l *Loop) protectQueue(rank *queuepolicy.Job, now time.Time) {
 			continue
 		}
 		l.releaseHead()
-		l.head = &head{job: l.jobOf(w.Job), rank: l.rank(l.jobOf(w.Job), w.Asks), asks: w.Asks, shape: w.Class.ID, horizon: hold.LastDeadline()}
+		l.head = &head{job: l.jobOf(w.Job), rank: l.rank(l.jobOf(w.Job), w.Asks), asks: w.Asks, need: w.Class.Unit, shape: w.Class.ID, horizon: hold.LastDeadline()}
 		l.head.use(hold, now)
 		return
 	}
@@ -159,7 +180,11 @@ func (l *Loop) renewHead(now time.Time) {
 // maintainHead updates the head job's hold after changes to the fleet, and wakes the job when the
 // hold is complete or broken.
 func (l *Loop) maintainHead(now time.Time) {
-	if h := l.head; h != nil && (h.stale || !now.Before(h.planned.Add(queuepolicy.HoldRenewal))) && h.hold.Valid() {
+	switch h := l.head; {
+	case h == nil:
+	case l.lacksQuota(quotaHolds{}, h.job, &h.need):
+		l.releaseHead()
+	case h.stale && h.hold.Valid():
 		l.renewHead(now)
 	}
 	switch h := l.head; {
@@ -168,10 +193,15 @@ func (l *Loop) maintainHead(now time.Time) {
 		h.woken = true
 		l.noteRivalsOfHead()
 		l.wakeInOrder(h.job)
+		l.await(h.job)
 		l.retry(h.job, now)
 	case !h.start.Equal(h.hold.Start()) || h.rank.Borrows != l.borrows(h.rank.Namespace, h.asks):
 		h.start, h.rank.Borrows = h.hold.Start(), l.borrows(h.rank.Namespace, h.asks)
 		l.offerHeld() // other jobs may now qualify as backfill, or outrank the head job
+	case h.usageChanged:
+		if h.usageChanged = false; l.ordersByShares() && !h.hold.Progressed() && l.overtaken(&h.rank, now) != nil {
+			l.offerHeld() // a job that is now ahead of the head job may use it
+		}
 	}
 }
 

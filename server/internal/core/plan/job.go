@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
@@ -33,6 +34,7 @@ type job struct {
 	rolling bool      // older allocations wait for newer ones to run
 	bounded bool      // a group has a disruption budget
 	standby bool      // a group has standby instances
+	refills bool      // a group has max_parallel
 	// placementGroups are the placement groups that the job belongs to.
 	placementGroups []string
 	explained       time.Time // time of the last explanation
@@ -51,7 +53,7 @@ type job struct {
 	// retry is set if the next evaluation must try to place the blocked asks; see keepsWaiting.
 	retry bool
 	// rivals have a job that fits on a node that was offered to this job.
-	rivals rivals
+	rivals queuepolicy.Rivals
 	// holdsQuota is set if other jobs wait because the namespace's free quota is held for this
 	// job.
 	holdsQuota bool
@@ -182,8 +184,10 @@ func (l *Loop) push(j *job) {
 
 // debounceTime returns when to evaluate a job after an allocation change. Larger jobs wait longer, to
 // batch more changes.
-func (l *Loop) debounceTime(j *job, now time.Time) time.Time {
-	return now.Add(min(maxDebounce, time.Duration(j.allocs)*l.cfg.Tuning.Debounce))
+func (l *Loop) debounceTime(j *job, now time.Time) time.Time { return now.Add(l.debounce(j)) }
+
+func (l *Loop) debounce(j *job) time.Duration {
+	return min(maxDebounce, time.Duration(j.allocs)*l.cfg.Tuning.Debounce).Truncate(time.Millisecond)
 }
 
 // timers is a heap of jobs by due time. Stale entries are skipped.

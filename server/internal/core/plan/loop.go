@@ -68,7 +68,7 @@ type Tuning struct {
 	// Default: 1024.
 	Round int
 	// Debounce delays an evaluation after an allocation change. The delay is Debounce times the
-	// job's number of allocations, up to one second. Default: 10 us.
+	// job's number of allocations, in whole milliseconds and up to one second. Default: 10 us.
 	Debounce time.Duration
 	// Collect is the garbage collection interval. A negative value disables it. Default: 1 min.
 	Collect time.Duration
@@ -140,8 +140,11 @@ type queueState struct {
 	dirtyNodes, dirtyQuotas map[string]*change
 	// testsLeft is set if the loop should offer the dirty nodes and quotas again without waiting.
 	testsLeft bool
-	// yielded holds the jobs that stopped placing in favour of another namespace.
+	// yielded holds the jobs that joined the queue without having failed to fit.
 	yielded map[*job]struct{}
+	// awaited holds the jobs to evaluate before the next offer, which waits until awaitUntil at most. See turns.go.
+	awaited    map[*job]struct{}
+	awaitUntil time.Time
 	// head is the job that capacity is held for, or nil. See head.go.
 	head *head
 	// claims holds the claims by node.
@@ -161,7 +164,7 @@ type queueState struct {
 func newQueueState() queueState {
 	return queueState{
 		blocked: queue.New(), dirtyNodes: map[string]*change{}, dirtyQuotas: map[string]*change{}, yielded: map[*job]struct{}{},
-		claims: map[string][]*claim{}, volumeJobs: map[jobKey]bool{}, claimants: map[*job]struct{}{}, epoch: 1,
+		claims: map[string][]*claim{}, volumeJobs: map[jobKey]bool{}, claimants: map[*job]struct{}{}, awaited: map[*job]struct{}{}, epoch: 1,
 	}
 }
 
@@ -247,8 +250,10 @@ func (l *Loop) idle(ctx context.Context, watch *state.Watch) {
 	l.fleet.CatchUp() // update the indexes while idle
 	var due <-chan time.Time
 	at, ok := l.timers.next()
-	if r := l.reserveAt; !r.IsZero() && (!ok || r.Before(at)) {
-		at, ok = r, true
+	for _, other := range [...]time.Time{l.reserveAt, l.awaitUntil} {
+		if !other.IsZero() && (!ok || other.Before(at)) {
+			at, ok = other, true
+		}
 	}
 	if ok {
 		t := time.NewTimer(time.Until(at))

@@ -20,7 +20,7 @@ func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
 		set.asks, set.remaining = nil, 0
 		l.waitForQuota(j, []*askSet{&rest}, hold)
 		return 1
-	case hold.isHead:
+	case hold.isHead():
 		limit = 1 // check each instance against the quota held for the job at the head of the queue
 	}
 	if set.unbound != nil {
@@ -184,11 +184,13 @@ func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placemen
 		p.Assignment, _ = l.grantAddresses(p.Assignment, addressRequest(j.work.spec, &ask)) // a trial has succeeded
 	}
 	a := b.place(j, ask, p)
+	a.evaluation = l.stats.evaluations.Load()
 	a.entry.holdAddresses(j.key.namespace, p.Assignment)
 	l.pending[a.id] = a
 	l.quotas.users.Grant(j.key.inQueue(), j.user, a.assignment)
 	l.chargeUser(j, a.assignment)
 	j.work.placed++
+	l.head.noteUsage()
 	if ask.Replaces {
 		b.stopReplaced(j, ask)
 	}

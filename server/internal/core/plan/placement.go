@@ -19,12 +19,18 @@ type pendingAlloc struct {
 	index      uint32
 	node       string
 	assignment *berthv1.Assignment
+	// evaluation numbers the evaluation that placed it.
+	evaluation uint64
 }
+
+// pendingRevision makes allocations in flight younger than any committed one, as they will be. Their age
+// breaks ties between the plans for a hold.
+const pendingRevision = 1 << 61
 
 // alloc returns the allocation with the fields that the fleet needs.
 func (p *pendingAlloc) alloc() *berthv1.Alloc {
 	return &berthv1.Alloc{Id: p.id.String(), Namespace: p.job.namespace, Job: p.job.name, Group: p.group,
-		Index: p.index, NodeId: p.node, Assignment: p.assignment}
+		Index: p.index, NodeId: p.node, Assignment: p.assignment, CreateRevision: pendingRevision + p.evaluation}
 }
 
 // place adds a placement to an entry.

@@ -92,6 +92,7 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 	served, ways := map[*askSet]int{}, make([]scheduler.Way, len(found))
 	for i, p := range found {
 		b.evict(j, p)
+		l.noteEvicted(p.Victims)
 		served[p.set]++
 		ways[i] = p.Way
 		l.noteOvertaking(access, p.NodeID)

@@ -40,7 +40,7 @@ func (l *Loop) Queue(ctx context.Context) (*berthv1.Queue, error) {
 
 func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
 	l.protectQueue(nil, now) // report the hold that the next placement would create
-	r := reporter{l: l, now: now, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}, unavailable: unavailableNodes(l.view)}
+	r := reporter{l: l, now: now, behind: map[*queue.Class]bool{}, quotas: quotaHolds{}, unavailable: unavailableNodes(l.view)}
 	order, previous := l.order(), queuepolicy.Job{}
 	for i, queued := range l.blocked.Jobs(order, "") {
 		out := &berthv1.QueuedJob{
@@ -70,7 +70,7 @@ type reporter struct {
 	l      *Loop
 	now    time.Time
 	behind map[*queue.Class]bool
-	quotas map[string]quotaHold
+	quotas quotaHolds
 	// unavailable is appended to the reason of an unschedulable job.
 	unavailable string
 }
@@ -146,12 +146,7 @@ func (r *reporter) quotaObstacle(j *job, c *queue.Class) string {
 	if reason := l.fleet.Quotas().OverUse(namespace, &c.Unit); reason != "" {
 		return reason
 	}
-	h, ok := r.quotas[namespace]
-	if !ok {
-		h = l.quotaHoldIn(namespace)
-		r.quotas[namespace] = h
-	}
-	if h.blocks(l.fleet.Quotas(), l.rank(j, nil), &c.Unit) {
+	if h := r.quotas.in(l, namespace); h.Blocks(l.fleet.Quotas(), l.rank(j, nil), &c.Unit) {
 		return h.explanation().GetFailed()[0].GetDetail()
 	}
 	return ""

@@ -169,18 +169,13 @@ func (l *Loop) offerReclaim() {
 	}
 }
 
-// quotaHold reserves freed quota for the first waiting job of a namespace, in the same way that
-// head reserves capacity. The zero value holds nothing.
+// quotaHold is the quota that is held for a job. The zero value holds nothing.
 type quotaHold struct {
-	job  *job
-	rank queuepolicy.Job
-	need scheduler.Use
-	// order ranks the jobs of the namespace.
-	order queuepolicy.Policy
-	// isHead is set if capacity is also held for the job. Its quota is then reserved even while
-	// enough is free.
-	isHead bool
+	*queuepolicy.QuotaHold
+	job *job
 }
+
+func (h quotaHold) isHead() bool { return h.job != nil && h.IsHead }
 
 // quotaHoldIn returns the hold for the first waiting job in a namespace that can ever fit in the
 // quota.
@@ -203,7 +198,7 @@ func (l *Loop) quotaHoldIn(namespace string) quotaHold {
 		return quotaHold{}
 	}
 	j := l.jobOf(w.Job)
-	return quotaHold{job: j, rank: l.blocked.Rank(order, w.Job), need: w.Class.Unit, order: order.Policy, isHead: l.head != nil && l.head.job == j}
+	return quotaHold{&queuepolicy.QuotaHold{Job: l.blocked.Rank(order, w.Job), Need: w.Class.Unit, Order: order.Policy, IsHead: l.head != nil && l.head.job == j}, j}
 }
 
 // attainable reports whether need fits in a namespace's quota once its batch jobs have finished.
@@ -226,35 +221,32 @@ func (l *Loop) attainable(namespace string, need scheduler.Use) bool {
 		}
 		l.quotas.permanent[namespace] = permanent
 	}
-	missing := queue.Minus(need, queue.Minus(ledger.Usage(namespace), permanent))
-	return ledger.OverUse(namespace, &missing) == ""
+	return queuepolicy.Attainable(ledger, namespace, need, queue.Minus(ledger.Usage(namespace), permanent))
 }
 
-// blocks reports whether the hold prevents a job of the same namespace from using need.
-func (h quotaHold) blocks(ledger *scheduler.Ledger, rank queuepolicy.Job, need *scheduler.Use) bool {
-	return h.precedes(rank) && h.contests(ledger, need)
-}
+// quotaHolds caches quotaHoldIn by namespace, while the fleet and the queue do not change.
+type quotaHolds map[string]quotaHold
 
-// precedes reports whether the holding job is ahead of a rank. It reads the loop's state.
-func (h quotaHold) precedes(rank queuepolicy.Job) bool {
-	rank.Borrows = false
-	return h.job != nil && h.order.Compare(h.rank, rank) < 0
-}
-
-// contests reports whether need includes a resource that the holding job lacks.
-func (h quotaHold) contests(ledger *scheduler.Ledger, need *scheduler.Use) bool {
-	if h.job == nil {
-		return false
+func (cache quotaHolds) in(l *Loop, namespace string) quotaHold {
+	h, ok := cache[namespace]
+	if !ok {
+		h = l.quotaHoldIn(namespace)
+		cache[namespace] = h
 	}
-	contested := queuepolicy.Contested(h.need, *need, h.isHead)
-	return ledger.OverUse(h.rank.Namespace, &contested) != ""
+	return h
+}
+
+// lacksQuota reports whether the quota that a job needs is used up, or held for a job ahead of it.
+func (l *Loop) lacksQuota(holds quotaHolds, j *job, need *scheduler.Use) bool {
+	ledger, namespace := l.fleet.Quotas(), j.key.namespace
+	return ledger.Limited(namespace) && holds.in(l, namespace).LacksQuota(ledger, l.rank(j, nil), need)
 }
 
 func (h quotaHold) explanation() *berthv1.Explanation {
 	key := h.job.key
 	return &berthv1.Explanation{
 		Failed:   []*berthv1.FailedCheck{{Check: checkQuota, Detail: fmt.Sprintf("namespace %s: the free quota is held for job %s, which is ahead in the queue", key.namespace, key.name)}},
-		Remedies: []string{fmt.Sprintf("raise the job's priority above %d, or raise the quota: berth namespace apply %s -quota ...", h.rank.Priority, key.namespace)},
+		Remedies: []string{fmt.Sprintf("raise the job's priority above %d, or raise the quota: berth namespace apply %s -quota ...", h.Job.Priority, key.namespace)},
 	}
 }
 
@@ -267,7 +259,14 @@ func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 		return quotaHold{}, false
 	}
 	asks, need := minimalAsks(sets)
-	blocks := h.blocks(l.fleet.Quotas(), l.rank(j, nil), &need) && l.fleet.CanEverFit(asks)
+	rank := l.rank(j, nil)
+	if !h.IsHead && h.Precedes(rank) && !h.Contests(l.fleet.Quotas(), &need) {
+		// The holder has its quota, and waits for capacity. Overtaking it makes it the head job, which keeps that quota.
+		placements, _ := l.place(j, sets[0].group.Gang, asks...)
+		l.undo(asks, placements)
+		h.IsHead = l.head != nil && l.head.job == h.job
+	}
+	blocks := h.Blocks(l.fleet.Quotas(), rank, &need) && l.fleet.CanEverFit(asks)
 	if blocks {
 		l.noteQuotaHeld(h.job)
 	}
@@ -281,7 +280,8 @@ func (l *Loop) quotaRefuses(namespace string, priority uint32, need *scheduler.U
 
 // quotaTest caches what a matcher has learned about one namespace's quota.
 type quotaTest struct {
-	hold quotaHold
+	hold  quotaHold
+	order queuepolicy.Policy
 	// refused is a resource requirement that the quota rejected for a job of refusedRank. The
 	// quota also rejects any equal or larger requirement of a later job.
 	refused     *scheduler.Use
@@ -293,7 +293,7 @@ func (m *matcher) quotaAllows(w *queue.Waiter) bool {
 	l, c, namespace := m.l, w.Class, w.Job.Namespace
 	t := m.quotas[namespace]
 	if t == nil {
-		t = &quotaTest{hold: l.quotaHoldIn(namespace)}
+		t = &quotaTest{hold: l.quotaHoldIn(namespace), order: l.policy()}
 		m.quotas[namespace] = t
 	}
 	rank := queuepolicy.Job{Namespace: namespace, User: w.Job.User, Priority: w.Job.Priority, Seq: w.Job.Seq}
@@ -302,11 +302,11 @@ func (m *matcher) quotaAllows(w *queue.Waiter) bool {
 	case c.Replaces || !l.fleet.Quotas().Limited(namespace):
 		return true
 	case r != nil && !preempts && queue.Covers(&c.Unit, r) && c.Unit.Allocs >= r.Allocs && c.Unit.DiskMiB >= r.DiskMiB &&
-		t.hold.order.Compare(t.refusedRank, rank) <= 0:
+		t.order.Compare(t.refusedRank, rank) <= 0:
 		return false
 	}
 	m.tests++
-	if t.hold.blocks(l.fleet.Quotas(), rank, &c.Unit) {
+	if t.hold.Blocks(l.fleet.Quotas(), rank, &c.Unit) {
 		l.noteQuotaHeld(t.hold.job)
 	} else if preempts || l.fleet.Quotas().OverUse(namespace, &c.Unit) == "" {
 		return true

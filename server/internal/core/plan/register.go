@@ -132,7 +132,7 @@ func (l *Loop) fitsNow(j *job) bool {
 		if set.compileErr != nil {
 			return false
 		}
-		if hold, blocks := l.heldQuota(j, w.asks[i:i+1]); blocks || hold.isHead {
+		if hold, blocks := l.heldQuota(j, w.asks[i:i+1]); blocks || hold.isHead() {
 			return false
 		}
 		if g := set.asks[0].Group; hasAttachments(g) {

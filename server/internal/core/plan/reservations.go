@@ -31,6 +31,7 @@ func (l *Loop) reserve(now time.Time) {
 	}
 	if len(changed) > 0 {
 		l.epoch++
+		l.head.noteChange(now)
 		for j := range l.system {
 			l.schedule(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
 		}

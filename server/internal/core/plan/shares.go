@@ -145,26 +145,19 @@ func (l *Loop) chargeAlloc(j *job, before, after *state.AllocRow) {
 	l.markQuotaFreed(j.key.namespace) // the quota may now be held for another user's job
 }
 
-// rivals are the first competitors for the capacity that is offered to a job.
-type rivals struct {
-	// namespace is another namespace, or "".
-	namespace string
-	// user is the ID of another user in the job's namespace, or nil.
-	user *string
-}
-
-func (r rivals) exist() bool { return r != rivals{} }
-
 // noteRivalsOfHead keeps an array, whose hold covers one instance, from also taking all other free
 // capacity. A rival that does not fit costs the head job one more evaluation.
 func (l *Loop) noteRivalsOfHead() {
-	if j := l.head.job; l.quotas.users != nil {
-		j.rivals.find(l, l.order(), l.rank(j, nil), queue.Search{Pick: (*queue.Class).Oldest})
+	if j := l.head.job; l.ordersByShares() {
+		l.findRivals(&j.rivals, l.order(), l.rank(j, nil), queue.Search{Pick: (*queue.Class).Oldest})
 	}
 }
 
-// find sets the missing rivals of a job to the first waiters of its priority that a search accepts.
-func (r *rivals) find(l *Loop, order queue.Order, job queuepolicy.Job, search queue.Search) {
+// ordersByShares reports whether placements and exits can change the order of the queue.
+func (l *Loop) ordersByShares() bool { return l.quotas.fairShare || l.quotas.users != nil }
+
+// findRivals sets the missing rivals of a job to the first waiters of its priority that a search accepts.
+func (l *Loop) findRivals(r *queuepolicy.Rivals, order queue.Order, job queuepolicy.Job, search queue.Search) {
 	first := func(namespace string, competes func(*queue.Job) bool) *queue.Waiter {
 		s := search
 		s.Namespace, s.Pick = namespace, func(c *queue.Class) *queue.Waiter {
@@ -175,35 +168,20 @@ func (r *rivals) find(l *Loop, order queue.Order, job queuepolicy.Job, search qu
 		}
 		return l.blocked.First(order, s)
 	}
-	if order.Share != nil && r.namespace == "" {
+	if order.Share != nil && r.Namespace == "" {
 		if w := first("", func(other *queue.Job) bool { return other.Namespace != job.Namespace }); w != nil {
-			r.namespace = w.Job.Namespace
+			r.Namespace = w.Job.Namespace
 		}
 	}
-	if order.UserShare != nil && r.user == nil {
+	if order.UserShare != nil && r.User == nil {
 		if w := first(job.Namespace, func(other *queue.Job) bool { return other.User != job.User }); w != nil {
-			r.user = new(w.Job.User)
+			r.User = new(w.Job.User)
 		}
 	}
 }
 
-// shareQuantum is how far one evaluation may raise a share above that of a rival, as a fraction of
-// the cluster. It limits the evaluations needed to fill a cluster to about 50.
-const shareQuantum = 0.02
-
 // fairCount returns how many instances a job may place before a rival has its turn.
-func (l *Loop) fairCount(j *job, set *askSet, r rivals) int {
-	namespace, p, count := j.key.namespace, l.policy(), float64(set.remaining)
-	perInstance, _ := queuepolicy.DominantShare(set.group.LeastUse(), l.fleet.Capacity(), 1)
-	if perInstance == 0 {
-		return set.remaining
-	}
-	if p.Share != nil && r.namespace != "" {
-		weight := float64(max(1, l.view.Namespace(namespace).GetWeight()))
-		count = min(count, (p.Share(r.namespace)-p.Share(namespace)+shareQuantum/weight)/(perInstance/weight))
-	}
-	if p.UserShare != nil && r.user != nil {
-		count = min(count, (p.UserShare(namespace, *r.user)-p.UserShare(namespace, l.userOf(j))+shareQuantum)/perInstance)
-	}
-	return int(max(1, count))
+func (l *Loop) fairCount(j *job, set *askSet) int {
+	weight := l.view.Namespace(j.key.namespace).GetWeight()
+	return l.policy().FairCount(l.rank(j, nil), j.work.rivals, set.remaining, set.group.LeastUse(), l.fleet.Capacity(), weight)
 }

@@ -50,6 +50,7 @@ func (l *Loop) markDirty(dirty map[string]*change, key string) {
 // be offered to the next one.
 func (l *Loop) finishEvaluation(j *job) {
 	j.evaluations++
+	delete(l.awaited, j)
 	l.testsLeft = l.testsLeft || len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.caps.dirty)+len(l.yielded) > 0
 }
 
@@ -64,12 +65,21 @@ func (l *Loop) wake(now time.Time) {
 		clear(l.dirtyQuotas)
 		clear(l.caps.dirty)
 	}
-	if len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.caps.dirty) > 0 {
-		m := &matcher{l: l, now: now, trial: l.occupancy.trial(l.fleet), quotas: map[string]*quotaTest{}}
-		m.offerAll(l.dirtyNodes, m.forNode)
-		m.offerAll(l.dirtyQuotas, m.forQuota)
-		m.offerAll(l.caps.dirty, m.forUser)
-		l.stats.tests.Add(uint64(m.tests))
+	if len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.caps.dirty)+len(l.yielded) == 0 {
+		l.awaitUntil = time.Time{}
+		return
+	}
+	if l.mustWait(now) {
+		return
+	}
+	m := &matcher{l: l, now: now, trial: l.occupancy.trial(l.fleet), quotas: map[string]*quotaTest{}}
+	defer m.countTests()
+	if m.offerFirst() {
+		return
+	}
+	m.countTests()
+	for _, s := range m.sources() {
+		m.offerAll(s)
 	}
 	if len(l.dirtyNodes)+len(l.dirtyQuotas) == 0 {
 		// A job that yielded may have skipped nodes that no other job wanted.
@@ -95,28 +105,53 @@ type matcher struct {
 	tests  int
 }
 
-func (m *matcher) offerAll(dirty map[string]*change, find func(key string, since uint64) *queue.Waiter) {
-	l := m.l
-	for _, key := range slices.Sorted(maps.Keys(dirty)) {
-		c := dirty[key]
-		if j := c.offeredTo; j != nil && j.evaluations == c.evaluations && l.jobs[j.key] == j {
-			continue // the woken job has not been evaluated yet
-		}
-		if c.offeredTo = nil; m.tests >= maxTests {
-			l.testsLeft = true
-			return
-		}
-		w := find(key, c.since)
-		if w == nil {
-			delete(dirty, key)
+// countTests adds the tests so far to the statistics, and starts a new budget.
+func (m *matcher) countTests() {
+	m.l.stats.tests.Add(uint64(m.tests))
+	m.tests = 0
+}
+
+// source is one kind of change, with the search for the first waiter that may use it.
+type source struct {
+	dirty map[string]*change
+	find  func(key string, since uint64) *queue.Waiter
+}
+
+func (m *matcher) sources() []source {
+	return []source{{m.l.dirtyQuotas, m.forQuota}, {m.l.caps.dirty, m.forUser}, {m.l.dirtyNodes, m.forNode}}
+}
+
+// onOffer reports whether the job that was woken for a change has not been evaluated yet.
+func (l *Loop) onOffer(c *change) bool {
+	j := c.offeredTo
+	return j != nil && j.evaluations == c.evaluations && l.jobs[j.key] == j
+}
+
+// offerAll wakes a job for each change of a source.
+func (m *matcher) offerAll(s source) {
+	for _, key := range slices.Sorted(maps.Keys(s.dirty)) {
+		c := s.dirty[key]
+		if m.l.onOffer(c) {
 			continue
 		}
-		j := l.jobOf(w.Job)
-		c.offeredTo, c.evaluations = j, j.evaluations
-		l.blocked.Offer(w)
-		l.wakeInOrder(j)
-		l.schedule(j, l.debounceTime(j, m.now), berthv1.Evaluation_capacity_freed)
+		if c.offeredTo = nil; m.tests >= maxTests {
+			m.l.testsLeft = true
+			return
+		}
+		if w := s.find(key, c.since); w != nil {
+			m.offer(c, w)
+		} else {
+			delete(s.dirty, key)
+		}
 	}
+}
+
+func (m *matcher) offer(c *change, w *queue.Waiter) {
+	l, j := m.l, m.l.jobOf(w.Job)
+	c.offeredTo, c.evaluations = j, j.evaluations
+	l.blocked.Offer(w)
+	l.wakeInOrder(j)
+	l.schedule(j, l.debounceTime(j, m.now), berthv1.Evaluation_capacity_freed)
 }
 
 // wakeInOrder orders a job ahead of new jobs, and jobs woken later, that have the same priority.
@@ -156,7 +191,7 @@ func (m *matcher) forNode(node string, since uint64) *queue.Waiter {
 	w := l.blocked.First(order, search)
 	if w != nil && w.Left > 1 && !w.Class.Group.Gang {
 		// The job could take all the free capacity, so check whether others can use it too.
-		l.jobOf(w.Job).rivals.find(l, order, queuepolicy.Job{Namespace: w.Job.Namespace, User: w.Job.User, Priority: w.Job.Priority}, search)
+		l.findRivals(&l.jobOf(w.Job).rivals, order, queuepolicy.Job{Namespace: w.Job.Namespace, User: w.Job.User, Priority: w.Job.Priority}, search)
 	}
 	return w
 }
