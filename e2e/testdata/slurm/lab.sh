@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# A script sources this file with the path of berth as its first argument, and continues in a lab: new network and UTS
-# namespaces, and the directory $lab, whose home belongs to the user daemon. It needs root.
+# A script sources this file with the path of berth, if it needs Berth, as its first argument. It continues in a lab: new
+# network and UTS namespaces, and the directory $lab, whose home belongs to the user daemon. It needs root.
 set -euo pipefail
 if [ -z "${IN_NAMESPACE:-}" ]; then
 	IN_NAMESPACE=1 exec unshare --net --uts bash "$0" "$@"
@@ -13,10 +13,12 @@ trap 'kill "${pids[@]}" || true; wait; rm -rf "$lab"' EXIT
 chmod 755 "$lab"
 mkdir "$lab"/{home,berth}
 chown daemon "$lab/home"
-cp "$1" "$(dirname "$1")/berthd" "$lab/berth"
 cp -r "$(dirname "${BASH_SOURCE[0]}")" "$lab/scripts" # the user must be able to read them
 chmod -R a+rX "$lab/scripts"
-PATH=$lab/berth berth slurm link "$lab/berth" >/dev/null
+if [ $# -gt 0 ]; then
+	cp "$1" "$(dirname "$1")/berthd" "$lab/berth"
+	PATH=$lab/berth berth slurm link "$lab/berth" >/dev/null
+fi
 export HOME=$lab/home
 cd "$HOME"
 
@@ -29,7 +31,7 @@ start() {
 start_berth() { start "$lab/berth/berth" agent -dev -data-dir "$lab/data" -drivers exec "$@"; }
 
 # start_slurm NODE... starts the Slurm in $UNPACKED/slurm, whose commands are then in $lab/usr/bin. The standard input
-# has the nodes' lines of slurm.conf.
+# has the nodes' lines of slurm.conf. A script may set scheduler_parameters, and the array controller_environment.
 start_slurm() {
 	local plugins node
 	mkdir "$lab"/{state,spool}
@@ -50,7 +52,7 @@ MpiDefault=none
 SelectType=select/cons_tres
 SelectTypeParameters=CR_CPU
 CommunicationParameters=NoInAddrAny,NoCtldInAddrAny
-SchedulerParameters=batch_sched_delay=0,sched_min_interval=0,sched_interval=1
+SchedulerParameters=${scheduler_parameters:-batch_sched_delay=0,sched_min_interval=0,sched_interval=1}
 SlurmdParameters=config_overrides
 PartitionName=main Nodes=ALL Default=YES
 CONF
@@ -59,7 +61,7 @@ CONF
 	(umask 077 && head -c 128 /dev/urandom >"$lab/key")
 	start "$lab/usr/sbin/munged" -F -f --socket "$lab/munge" --key-file "$lab/key" --pid-file "$lab/munge.pid" --seed-file "$lab/seed"
 	sleep 2
-	start "$lab/usr/sbin/slurmctld-wlm" -D
+	start env ${controller_environment+"${controller_environment[@]}"} "$lab/usr/sbin/slurmctld-wlm" -D
 	for node; do
 		start "$lab/usr/sbin/slurmd-wlm" -D -N "$node" -d "$lab/usr/sbin/slurmstepd-wlm"
 	done
