@@ -15,7 +15,6 @@ type head struct {
 	planned, horizon time.Time
 	// stale is set if the hold must be replanned.
 	stale bool
-	tests tests
 	// state is valid for version.
 	state   queuepolicy.Head
 	version uint64

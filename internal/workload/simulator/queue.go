@@ -234,12 +234,6 @@ func (s *simulation) eligible(e *entry) bool { return e.claim == nil && s.admits
 // startable returns a class's first job that can start now, or nil.
 func (s *simulation) startable(c *class) *entry {
 	e := c.find(s.eligible)
-	if s.isHead(e) {
-		if (s.fits(e, true) || s.canPreempt(e)) && !s.quotaIsHeld(e) {
-			return e
-		}
-		e = c.find(func(o *entry) bool { return o != s.head.entry && s.eligible(o) })
-	}
 	switch {
 	case e == nil || !s.fits(e, true) && !s.canPreempt(e) || s.quotaIsHeld(e):
 		return nil
@@ -253,7 +247,7 @@ func (s *simulation) startable(c *class) *entry {
 	}
 	s.steps += len(c.entries) / fitSteps
 	e = c.find(func(o *entry) bool {
-		return o.MaxRunTime > 0 && o.MaxRunTime <= window && !s.isHead(o) && s.eligible(o)
+		return o.MaxRunTime > 0 && o.MaxRunTime <= window && s.eligible(o)
 	})
 	if e == nil || s.quotaIsHeld(e) {
 		return nil

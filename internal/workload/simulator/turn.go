@@ -131,8 +131,6 @@ func (s *simulation) testsOf(e *entry, usesHold bool) *tests {
 	switch {
 	case e.claim != nil:
 		return &e.claim.tests
-	case s.isHead(e) && e.gang(): // its hold may restrict it to one domain
-		return &s.head.tests
 	case usesHold && s.head != nil:
 		return &e.class.shape.inHold
 	}
