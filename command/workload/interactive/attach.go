@@ -35,6 +35,10 @@ var (
 func (s *session) attach(parent context.Context, o *options) error {
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
+	results, err := s.planDownloads(ctx, o.download)
+	if err != nil {
+		return err
+	}
 	// The connection keeps an ephemeral session alive during the upload.
 	conn, err := s.connect(ctx)
 	if err == nil && o.upload {
@@ -54,7 +58,6 @@ func (s *session) attach(parent context.Context, o *options) error {
 	if s.restarts > 0 {
 		s.Note("The session restarted %s ago, and lost its processes and its files outside volumes and shared directories.", ui.Age(time.Since(s.alloc.GetCreateTime().AsTime())))
 	}
-	results := &downloads{pending: o.download}
 	t := &streams{App: s.App, terminal: o.terminal, input: readChunks(ctx, in), onExit: func() error { return s.download(ctx, results) }}
 	t.position.Resume = o.name == "" && o.prefix != "" // the creator of an ephemeral session needs all output
 	end, err := t.attach(ctx, conn)
@@ -77,12 +80,15 @@ func (s *session) attach(parent context.Context, o *options) error {
 	case errors.Is(err, syscall.EPIPE):
 		return &cli.ExitStatus{Code: 128 + int(syscall.SIGPIPE)}
 	case err != nil:
+		if missing := results.err(); missing != nil {
+			s.Warn([]string{missing.Error()})
+		}
 		return err
 	case end.Replaced:
 		s.exited = true // the job is now the other client's
 		return problem.New(problem.Conflict, name, "another client has attached to the session")
 	}
-	return s.finish(ctx, end, problem.Join(problem.Conflict, "some results were not downloaded", results.failed))
+	return s.finish(ctx, end, results.err())
 }
 
 // finish explains an exit that the command did not choose. The command's failure takes precedence over that of a download.

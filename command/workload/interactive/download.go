@@ -8,7 +8,10 @@ import (
 	"path/filepath"
 
 	"github.com/berthd/berth/internal/lib/filecopy"
+	"github.com/berthd/berth/internal/workload/tasktool"
+	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // downloadAttempts is how often a download starts again after a lost connection.
@@ -49,10 +52,47 @@ type downloads struct {
 	failed   []*problem.Error
 }
 
+// planDownloads returns the paths that need a copy.
+func (s *session) planDownloads(ctx context.Context, sources []string) (*downloads, error) {
+	d := &downloads{}
+	if len(sources) == 0 {
+		return d, nil
+	}
+	job, err := s.client.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: s.job.GetName()}) // the servers add the shared directories
+	if err != nil {
+		return nil, err
+	}
+	start := s.job.GetGroups()[0].TaskNamed(taskName).GetEnv()[tasktool.StartDirVariable]
+	for _, source := range sources {
+		if source = path.Clean(source); !isInPlace(source, start, job.GetUnixUser().GetSharedDirectories()) {
+			d.pending = append(d.pending, source)
+		}
+	}
+	return d, nil
+}
+
+// isInPlace reports whether the command sees a path's destination itself, in a shared directory. A copy would replace
+// files that other jobs may have open.
+func isInPlace(source, start string, shared []string) bool {
+	destination, err := filepath.Abs(filepath.Join(downloadDir(source), filecopy.BaseName(source)))
+	if !path.IsAbs(source) {
+		source = path.Join(start, source)
+	}
+	return err == nil && source == destination && unixuser.Within(shared, source)
+}
+
+// err returns the failures, and names the paths that are still pending.
+func (d *downloads) err() error {
+	if len(d.pending) > 0 {
+		return problem.New(problem.Conflict, "-download", "the session ended before %q could be copied", d.pending)
+	}
+	return problem.Join(problem.Conflict, "some results were not downloaded", d.failed)
+}
+
 // download copies the pending paths from the task. It returns errLost if another connection can continue.
 func (s *session) download(ctx context.Context, d *downloads) error {
 	for d.attempts++; len(d.pending) > 0; d.pending = d.pending[1:] {
-		source := path.Clean(d.pending[0])
+		source := d.pending[0]
 		s.Note("Downloading %s.", source)
 		err := s.task().CopyFrom(ctx, source, downloadDir(source), func(warning string) { s.Warn([]string{warning}) })
 		if problem.Is(err, problem.Unavailable) && d.attempts < downloadAttempts {
