@@ -17,6 +17,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/berthd/berth/drivers/container/internal/daemon"
 	"github.com/berthd/berth/drivers/egress"
@@ -70,6 +71,8 @@ type Store struct {
 	unpackMu sync.RWMutex
 	// imageCache caches an Image by the digest of its manifest or index.
 	imageCache sync.Map
+	// fileInstalls admits one image file at a time, because each may take a share of the disk space that is free at its start.
+	fileInstalls *semaphore.Weighted
 }
 
 // New returns a Store. It does no I/O.
@@ -78,7 +81,7 @@ func New(d *daemon.Daemon, cfg Config) *Store {
 	cfg.StallTimeout = cmp.Or(cfg.StallTimeout, 30*time.Second)
 	cfg.MaxAge = cmp.Or(cfg.MaxAge, 72*time.Hour)
 	cfg.MaxDiskPercent = cmp.Or(cfg.MaxDiskPercent, 85)
-	return &Store{cfg: cfg, daemon: d, retryDelay: time.Second}
+	return &Store{cfg: cfg, daemon: d, retryDelay: time.Second, fileInstalls: semaphore.NewWeighted(1)}
 }
 
 // Snapshotter returns the name of the snapshotter that holds the unpacked images.
@@ -196,6 +199,10 @@ func (s *Store) install(ctx context.Context, client *containerd.Client, src sour
 	switch {
 	case src.file != nil:
 		report("converting " + src.archive)
+		if err := s.fileInstalls.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		defer s.fileInstalls.Release(1)
 		target, err = importFile(ctx, client, src)
 	case src.archive != "":
 		report("importing " + src.archive)
