@@ -3,6 +3,7 @@ package scheduler
 import (
 	"iter"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -36,8 +37,9 @@ type Fleet struct {
 	holds map[int32][]*nodeHold
 	// claims lists the installed holds of HoldWays.
 	claims []*Hold
-	// holdersOn is nil until SetHolders.
+	// holdersOn and now are nil until SetHolders.
 	holdersOn func(nodeID string) []Holder
+	now       func() time.Time
 	capacity  fleetCapacity
 	empty     emptyFleet
 

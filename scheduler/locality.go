@@ -113,7 +113,7 @@ func (f *Fleet) explainLocality(asks []*Ask, l *locality, anywhere []Placement) 
 		spanned[col.ofSlot[f.slots[p.NodeID]]] = true
 	}
 	detail := fmt.Sprintf("waiting for room for %s %s", units.Count(uint64(len(anywhere)), "instance"), l.describe())
-	remedy := "without its locality requirement, the gang would start now"
+	remedy := "without waiting for its locality, the gang would start now"
 	switch {
 	case l.preferred:
 		remedy = fmt.Sprintf("the gang waits at most %d min for that; with a locality that allows more domains, it would start now",

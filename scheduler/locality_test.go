@@ -149,8 +149,8 @@ func TestReplacedMemberJoinsTheOthers(t *testing.T) {
 func TestLocalityIsExplained(t *testing.T) {
 	c := newTree(t, "s/a:2", "s/b:2")
 	for spec, want := range map[string]string{
-		"count=3 level=switch": "waiting for room for 3 instances within one switch; without its locality requirement, the gang would start now across 2 switches",
-		"count=2 level=nvlink": "no node has a known NVLink domain, which the gang's locality requires; without its locality requirement, the gang would start now",
+		"count=3 level=switch": "waiting for room for 3 instances within one switch; without waiting for its locality, the gang would start now across 2 switches",
+		"count=2 level=nvlink": "no node has a known NVLink domain, which the gang's locality requires; without waiting for its locality, the gang would start now",
 	} {
 		_, unplaced := PlaceGang(c.f, c.gang(spec))
 		if e := unplaced[0].Explanation; e.GetFailed()[0].GetDetail()+"; "+e.GetRemedies()[0] != want || c.f.CanEverFit(c.gang(spec)) {

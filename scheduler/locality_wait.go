@@ -9,11 +9,14 @@ import (
 )
 
 // In a busy cluster, the first nodes to become free are scattered. A gang with a time limit and no locality of its own
-// therefore waits for one domain, if only allocations with time limits are in its way. The scheduler has no clock, so the
+// therefore waits for one domain, if time limits will free one soon enough. The scheduler has no timers, so the
 // caller ends that wait: after LocalityWait, it places the Relaxed group.
 
-// maxPatience caps the wait, because a limit of days is often only a pool's default.
-const maxPatience = 2 * time.Hour
+// The wait and its horizon are capped, because a limit of days is often only a pool's default.
+const (
+	maxPatience = 2 * time.Hour
+	maxHorizon  = 6 * time.Hour
+)
 
 // patienceOf returns how long a gang without a requirement may wait for one domain.
 func patienceOf(g *Group) time.Duration {
@@ -23,9 +26,15 @@ func patienceOf(g *Group) time.Duration {
 	return min(g.job.GetMaxRunTime().AsDuration(), maxPatience)
 }
 
-// SetHolders lets gangs without a requirement wait for one domain. holdersOn returns a node's allocations. The caller
-// must relax a gang after its LocalityWait.
-func (f *Fleet) SetHolders(holdersOn func(nodeID string) []Holder) { f.holdersOn = holdersOn }
+// horizonOf returns how soon time limits must free a domain for a gang to wait for it. Later jobs can take the nodes that
+// the gang passes up. It then depends on its hold on that domain, so this bounds what waiting can cost.
+func horizonOf(g *Group) time.Duration { return min(2*g.job.GetMaxRunTime().AsDuration(), maxHorizon) }
+
+// SetHolders lets gangs without a requirement wait for one domain. holdersOn returns a node's allocations, and now
+// the time to compare their deadlines with. The caller must relax a gang after its LocalityWait.
+func (f *Fleet) SetHolders(holdersOn func(nodeID string) []Holder, now func() time.Time) {
+	f.holdersOn, f.now = holdersOn, now
+}
 
 // LocalityWait returns how long a job waits for the group's locality before it uses Relaxed, or 0 if it never does.
 func (g *Group) LocalityWait() time.Duration {
@@ -95,10 +104,10 @@ func (f *Fleet) inOneDomain(col *column, placed []Placement) bool {
 	return len(placed) > 0 && !slices.ContainsFunc(placed, func(p Placement) bool { return domainOf(p) == 0 || domainOf(p) != domainOf(placed[0]) })
 }
 
-// fitsAfterLimits reports whether a gang that requires one domain fits once the allocations with time limits have exited.
-// It uses the empty copy, because the fleet may be in a trial.
+// fitsAfterLimits reports whether a gang that requires one domain fits once the allocations whose time limits are within its
+// horizon have exited. It uses the empty copy, because the fleet may be in a trial.
 func (f *Fleet) fitsAfterLimits(asks []*Ask) bool {
-	empty := f.emptyCopy()
+	empty, horizon := f.emptyCopy(), f.now().Add(horizonOf(asks[0].Group))
 	return empty.fitsSomewhere(asks) && slices.ContainsFunc(empty.domainCombinations(asks), func(confined []*Ask) bool {
 		var slots []int32
 		for _, ask := range confined {
@@ -107,7 +116,7 @@ func (f *Fleet) fitsAfterLimits(asks []*Ask) bool {
 		slices.Sort(slots)
 		for _, slot := range slices.Compact(slots) {
 			for _, h := range f.holdersOn(empty.nodes[slot].node.GetId()) {
-				if h.Deadline.IsZero() && !h.Ending {
+				if (h.Deadline.IsZero() || h.Deadline.After(horizon)) && !h.Ending {
 					empty.ChangeAlloc(nil, h.Alloc)
 					defer empty.ChangeAlloc(h.Alloc, nil)
 				}

@@ -12,7 +12,7 @@ import (
 // scattered returns two switches that each have one free node, and one with a job that has the given options.
 func scattered(t *testing.T, a, b string) *cluster {
 	c := newTree(t, "s/a:2", "s/b:2")
-	c.f.SetHolders(c.on)
+	c.f.SetHolders(c.on, func() time.Time { return epoch })
 	c.mustStart("a1 mem=400 nodes=a1 prio=1 "+a, "b1 mem=400 nodes=b1 prio=1 "+b)
 	return c
 }
@@ -34,6 +34,8 @@ func TestGangWaitsForOneSwitchOnlyIfLimitsFreeOne(t *testing.T) {
 	}{
 		{"as long as its limit", "runs=600", "runs=9000", "count=2", time.Hour, time.Hour, ""},
 		{"at most two hours", "runs=600", "endless", "count=2", 72 * time.Hour, 2 * time.Hour, ""},
+		{"behind limits beyond twice its own", "runs=7300", "runs=9000", "count=2", time.Hour, time.Hour, "ab"},
+		{"behind limits beyond six hours", "runs=21700", "endless", "count=2", 72 * time.Hour, 2 * time.Hour, "ab"},
 		{"without a limit", "runs=600", "runs=9000", "count=2", 0, 0, "ab"},
 		{"behind jobs without limits", "", "endless", "count=2", time.Hour, time.Hour, "ab"},
 		{"larger than a switch", "runs=600", "runs=9000", "count=6 mem=100 cpu=1000 constraint=node.name,!=,a1 constraint=node.name,!=,b1", time.Hour, time.Hour, "aabbbb"},

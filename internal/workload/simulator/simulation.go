@@ -43,7 +43,7 @@ type simulation struct {
 
 func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 	s := &simulation{cfg: cfg, fleet: cfg.Fleet, visit: visit, now: cfg.Now, queue: newQueue(), allocations: newAllocations()}
-	s.fleet.SetHolders(s.holdersOn)
+	s.fleet.SetHolders(s.holdersOn, func() time.Time { return s.now })
 	s.initShares()
 	s.reserve()
 	entries := make([]*entry, len(cfg.Jobs))

@@ -41,6 +41,9 @@ func (l *Loop) copyHolds(d *dryRun, sets []*askSet, caller *berthv1.Author, now 
 		j.seq, j.user = existing.seq, existing.user
 	}
 	asks, _ := minimalAsks(sets[:1])
+	if j.seq == 0 || existing.deferred || now.Before(existing.queueTime.Add(sets[0].group.LocalityWait())) {
+		d.fleet.SetHolders(d.occupancy.on, func() time.Time { return now })
+	}
 	d.rank = l.rank(j, asks)
 	l.protectQueue(&d.rank, now)
 	access := l.access(j, asks, true)

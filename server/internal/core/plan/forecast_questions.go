@@ -53,7 +53,7 @@ func (f *Forecaster) Sooner(ctx context.Context, namespace, name string) (advice
 			advice = append(advice, fmt.Sprintf("with max_run_time = %q, it would start %s", shortDuration(limit), formatDelay(start.Sub(s.now))))
 		}
 		if start, sooner := q.withChange(ctx, q.dropLocality); sooner {
-			advice = append(advice, "without its locality, it would start "+formatDelay(start.Time.Sub(s.now)))
+			advice = append(advice, "without waiting for its locality, it would start "+formatDelay(start.Time.Sub(s.now)))
 		}
 	})
 	return advice

@@ -30,7 +30,7 @@ func (l *Loop) load(view *state.View) {
 	})
 	l.occupancy = newOccupancy(l.currentView)
 	l.occupancy.resizing = l.resizing
-	l.fleet.SetHolders(l.occupancy.on)
+	l.fleet.SetHolders(l.occupancy.on, time.Now)
 	l.configure(view.SchedulerConfig())
 	for n := range view.Nodes("") {
 		l.upsertNode(n)

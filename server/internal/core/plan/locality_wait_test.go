@@ -9,18 +9,37 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Each of two switches has one free node, and one that is busy for hours.
+// scatter gives each of two switches one free node, and one that is busy for a time.
+func (c *cluster) scatter(busy time.Duration) {
+	for i := range 4 {
+		c.node(fmt.Sprint("n", i), 1000, 1024, func(n *berthv1.Node) { n.Meta = map[string]string{"switch": fmt.Sprint("s", i%2)} })
+	}
+	for _, node := range []string{"n0", "n1"} {
+		c.register(newJob("on-"+node, 1, 1000, asBatch, onNode(node), limitedTo(busy)))
+	}
+	c.settle(time.Second)
+}
+
+// A later job could take the nodes that the gang passes up, which would delay it until the switch is free.
+func TestGangDoesNotWaitForASwitchThatIsBusyForLong(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.scatter(9 * time.Hour)
+		c.register(newJob("gang", 2, 1000, asBatch, asGang, limitedTo(10*time.Minute)))
+		if c.settle(time.Second); c.running("gang") != 2 {
+			t.Fatal(describeAll(c.store.View().Allocs("")))
+		}
+	})
+}
+
 func TestGangThatFitsOnlySplitWaitsAsLongAsItsLimit(t *testing.T) {
 	withNodes(t, 0, func(c *cluster) {
-		for i := range 4 {
-			c.node(fmt.Sprint("n", i), 1000, 1024, func(n *berthv1.Node) { n.Meta = map[string]string{"switch": fmt.Sprint("s", i%2)} })
+		c.scatter(15 * time.Minute)
+		gang := newJob("gang", 2, 1000, asBatch, asGang, limitedTo(10*time.Minute))
+		if groups, err := c.loop.DryRun(c.t.Context(), gang); err != nil || groups[0].GetPlaced() > 0 {
+			t.Errorf("the plan does not wait: %v, %v", groups, err)
 		}
-		for _, node := range []string{"n0", "n1"} {
-			c.register(newJob("on-"+node, 1, 1000, asBatch, onNode(node), limitedTo(9*time.Hour)))
-		}
-		c.settle(time.Second)
 		began := time.Now()
-		c.register(newJob("gang", 2, 1000, asBatch, asGang, limitedTo(10*time.Minute)))
+		c.register(gang)
 		c.settle(time.Second)
 		queue := c.forecastQueue(c.forecaster(new([]runtimes.Sample)))
 		if len(queue) != 1 || queue[0].GetStartBy().AsTime().Sub(began).Round(time.Minute) != 10*time.Minute {
