@@ -48,7 +48,7 @@ type ExecConfig struct {
 	IpcMode string `protobuf:"bytes,8,opt,name=ipc_mode,json=ipcMode,proto3" json:"ipc_mode,omitempty"`
 	// UTS namespace. With "private", a task with the capability can set its own hostname.
 	UtsMode string `protobuf:"bytes,9,opt,name=uts_mode,json=utsMode,proto3" json:"uts_mode,omitempty"`
-	// Capabilities to add to the defaults, such as "net_bind_service", or "all".
+	// Capabilities to add to the defaults, such as "net_bind_service", or "all". "nested_containers" needs the limit of that name.
 	CapAdd []string `protobuf:"bytes,10,rep,name=cap_add,json=capAdd,proto3" json:"cap_add,omitempty"`
 	// Default capabilities to drop, or "all".
 	CapDrop []string `protobuf:"bytes,11,rep,name=cap_drop,json=capDrop,proto3" json:"cap_drop,omitempty"`
