@@ -19,7 +19,11 @@ func (a *App) PrintExplanation(x *berthv1.Explanation) {
 		a.Printf("  %s evaluated\n", ui.Count(x.GetNodes(), "node"))
 	}
 	for _, f := range x.GetFailed() {
-		a.Printf("  %6d  %s\n", f.GetNodes(), ui.OneLine(cmp.Or(f.GetDetail(), f.GetCheck())))
+		if text := ui.OneLine(cmp.Or(f.GetDetail(), f.GetCheck())); f.GetNodes() > 0 {
+			a.Printf("  %6d  %s\n", f.GetNodes(), text)
+		} else { // a quota, a cap or a hold
+			a.Printf("  %s\n", text)
+		}
 	}
 	if len(x.GetNearest()) > 0 {
 		a.Printf("  closest nodes\n")

@@ -57,7 +57,11 @@ func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
 		}
 		for _, w := range queued.Waiters {
 			out.Instances += uint32(w.Left)
-			out.Gang = out.GetGang() || w.Class.Group != nil && w.Class.Group.Gang
+			if w.Class.Group != nil {
+				out.Gang = out.GetGang() || w.Class.Group.Gang
+			} else if spec := l.jobOf(queued).newest(); spec != nil { // the asks of a held job have no compiled group
+				out.Gang = out.GetGang() || spec.GetGang() || slices.ContainsFunc(spec.GetGroups(), (*berthv1.Group).GetGang)
+			}
 		}
 		out.Reason, out.Detail = r.reason(queued, out)
 		jobs = append(jobs, out)
