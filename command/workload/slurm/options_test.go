@@ -20,6 +20,7 @@ func TestOptionsAreHonouredOrRefused(t *testing.T) {
 		"--export=ALL,B=1":                    "",
 		"--export=NIL -m block:cyclic":        "",
 		"-H --switches=2@1:00:00 --segment=4": "hold: true switches: 2 switches_wait {seconds: 3600} segment: 4",
+		"--switches=1@0:08":                   "switches: 1 switches_wait {seconds: 8}",
 		"--switches=1@0":                      "switches: 1 switches_wait {}",
 		"--gres=fpga:u250:2,gpu:a100,vf":      `gres {key: "fpga:u250" value: 2} gres {key: "vf" value: 1} gpus_per_node: 1 gpu_model: "a100"`,
 		"--gres=gpu":                          "gpus_per_node: 1",
@@ -83,7 +84,9 @@ func TestBegin(t *testing.T) {
 func TestUpdate(t *testing.T) {
 	for line, want := range map[string]string{
 		"JobId=7 TimeLimit=1:00:00 name=x": "7 [time_limit name] <nil>", "job 7 Dependency=0": "7 [dependencies] <nil>", "job=7 Time=5": "7 [time_limit] <nil>",
-		"JobId=7 NumNodes=2": "cannot update", "JobId=7": "usage", "Nice=1": "usage", "JobId=7 TimeLimit=+5": "TimeLimit: invalid",
+		"JobId=7 NumNodes=2": "cannot update", "JobId=7": "usage", "Nice=1": "usage", "JobId=7 Nice+=5": "cannot update",
+		"JobId=7 TimeLimit=+5": "7 [time_limit] <nil>", "JobId=7 time=x": "TimeLimit: use MINUTES", "JobId=7 TimeLimit+=": "TimeLimit: use MINUTES",
+		"JobId=7 TimeLimit=+infinite": "TimeLimit: use a finite time", "JobId=7 TimeLimit+=-1": "TimeLimit: use a finite time",
 	} {
 		list, q, err := (&invocation{}).parseUpdate(strings.Fields(line))
 		if got := fmt.Sprintln(list, q.GetFields(), err); !strings.Contains(got, want) {

@@ -40,6 +40,8 @@ type request struct {
 	impliedLogin bool
 	// ownLimits is set if the job does not get the submitter's stack limit.
 	ownLimits bool
+	// unlimited is set if --time asks for no limit.
+	unlimited bool
 	// memoryOption is the memory option of the current source. That of a later source replaces it.
 	memoryOption string
 }
@@ -114,7 +116,7 @@ func (r *request) setSwitches(value string) (err error) {
 	if r.Switches, err = parseCount(number); err != nil || !limited {
 		return err
 	}
-	limit, err := slurm.ParseTime(wait)
+	limit, err := slurm.ParseExactTime(wait)
 	if r.SwitchesWait = durationpb.New(limit); err == nil && limit == 0 && wait[0] != '0' {
 		return errors.New("use COUNT@TIME with a finite time")
 	}
@@ -192,7 +194,7 @@ func (r *request) setGRES(value string) error {
 
 func (r *request) setTime(value string) error {
 	limit, err := slurm.ParseTime(value)
-	if r.TimeLimit = nil; limit > 0 {
+	if r.TimeLimit, r.unlimited = nil, limit == 0; limit > 0 {
 		r.TimeLimit = durationpb.New(limit)
 	}
 	return err

@@ -140,8 +140,7 @@ func (c *invocation) sbatch(ctx context.Context, args []string) error {
 	case err != nil:
 		return err
 	case b.testOnly:
-		job := resp.GetSpec()
-		fmt.Fprintf(c.Err, "sbatch: the job would use %s in partition %s\n", tres(job.GetSlurm().GetOptions(), job.GetSlurm().GetCpusPerNode()), job.GetNodePool())
+		c.printTest(ctx, resp.GetSpec())
 		return nil
 	case b.parsable:
 		fmt.Fprintln(c.Out, resp.GetId())

@@ -61,14 +61,18 @@ func (r *request) send(q *berthv1.SubmitSlurmJobRequest, warn func(string, ...an
 	return resp, err
 }
 
-// sendChecked submits a job if checkLayout accepts its size, which only the servers know.
+// sendChecked submits a job if its size and its time limit, which only the servers know, suit its options.
 func (r *request) sendChecked(q *berthv1.SubmitSlurmJobRequest, call submitter) (*berthv1.SubmitSlurmJobResponse, error) {
-	if r.dependsOnLayout() {
+	if r.dependsOnLayout() || r.unlimited {
 		test := proto.CloneOf(q)
 		test.TestOnly = true
 		resp, err := call(test)
 		if err != nil {
 			return nil, err
+		}
+		if limit := resp.GetSpec().GetMaxRunTime().AsDuration(); r.unlimited && limit > 0 {
+			return nil, problem.New(problem.Denied, "--time", "the job needs a time limit, because its project or partition has a default or a maximum").
+				WithRemedy("set a finite time, or omit the option to get %s", slurm.FormatTime(limit, true))
 		}
 		o := resp.GetSpec().GetSlurm().GetOptions()
 		if err := r.checkLayout(layout{nodes: o.GetNodes(), tasks: slurm.Tasks(o), gpusPerNode: slurm.GPUsPerNode(o)}); err != nil {

@@ -25,6 +25,12 @@ var timePattern = regexp.MustCompile(`^(?:(\d{1,7})-)?(\d{1,7})(?::(\d{1,7}))?(?
 
 // ParseTime parses a time limit and rounds it up to minutes. 0 means no limit.
 func ParseTime(text string) (time.Duration, error) {
+	d, err := ParseExactTime(text)
+	return (d + time.Minute - 1).Truncate(time.Minute), err
+}
+
+// ParseExactTime is like ParseTime, but keeps the seconds.
+func ParseExactTime(text string) (time.Duration, error) {
 	if text == "-1" || strings.EqualFold(text, "infinite") || strings.EqualFold(text, "unlimited") {
 		return 0, nil
 	}
@@ -44,7 +50,7 @@ func ParseTime(text string) (time.Duration, error) {
 	if seconds > int64(maxTime/time.Second) {
 		return 0, errors.New("the limit is 3650 days")
 	}
-	return time.Duration((seconds+59)/60) * time.Minute, nil
+	return time.Duration(seconds) * time.Second, nil
 }
 
 // FormatTime formats a duration as squeue does, or with padded hours as sacct and scontrol do.

@@ -152,7 +152,9 @@ func (m *model) lowerDemand(fleet *scheduler.Fleet) func(job int) {
 func (m *model) play(ctx context.Context, cfg simulator.Config, only *jobKey, rough bool) map[jobKey]simulator.Start {
 	starts, wanted := map[jobKey]simulator.Start{}, map[jobKey]bool{}
 	for i, spec := range m.specs {
-		if key := keyOf(spec); cfg.Jobs[i].Count > 0 && (only == nil || key == *only) {
+		j := &cfg.Jobs[i]
+		waits := j.Count > 0 || j.Backlog > 0 && len(j.Asks) > 0
+		if key := keyOf(spec); waits && (only == nil || key == *only) {
 			wanted[key] = true
 		}
 	}

@@ -119,6 +119,27 @@ func TestShorterLimitStartsAJobSooner(t *testing.T) {
 	})
 }
 
+func TestExpectedStartsOfJobsOutsideTheQueue(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.node("n1", 4000, 4000)
+		after := func(condition string) func(*berthv1.Job) {
+			return func(j *berthv1.Job) { j.DependsOn = []*berthv1.Dependency{{Job: "first", Condition: condition}} }
+		}
+		c.submitBatch("first", 1, 100, time.Hour)
+		c.submitBatch("second", 1, 100, time.Hour, after("completion"))
+		c.submitBatch("rescue", 1, 100, time.Hour, after("failure"))
+		c.submitBatch("array", 3, 100, 30*time.Minute, func(j *berthv1.Job) { j.Groups[0].MaxParallel = 1 })
+		var got []string
+		jobs := []*berthv1.Job{c.job("first"), c.job("second"), c.job("rescue"), c.job("array")}
+		for _, start := range c.forecaster(new([]runtimes.Sample)).ExpectedStarts(c.t.Context(), jobs) {
+			got = append(got, startsIn(start, nil))
+		}
+		if want := "-/- 60/- -/- 30/-"; strings.Join(got, " ") != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	})
+}
+
 func TestStartOfAPlannedJob(t *testing.T) {
 	withLoop(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)

@@ -44,10 +44,15 @@ func Anonymous(ctx context.Context) bool {
 // and callers who could run a task as any user with any host directory anyway.
 func Authorize(ctx context.Context, job *berthv1.Job) error {
 	id := job.GetUnixUser().GetUserId()
-	if !job.GetRunAsSubmitter() || id != "" && id == rpc.UserOf(ctx).GetId() || rpc.PermissionsOf(ctx).Allows(acl.Privileged|acl.HostMount, job.GetNamespace()) {
+	if !job.GetRunAsSubmitter() || id != "" && id == rpc.UserOf(ctx).GetId() || ControlsOthers(ctx, job.GetNamespace()) {
 		return nil
 	}
 	return errOtherUser(job)
+}
+
+// ControlsOthers reports whether Authorize admits the caller to the jobs of all users in a namespace.
+func ControlsOthers(ctx context.Context, namespace string) bool {
+	return rpc.PermissionsOf(ctx).Allows(acl.Privileged|acl.HostMount, namespace)
 }
 
 // admitMore admits more instances or a child of a stored job, which keep that job's identity.

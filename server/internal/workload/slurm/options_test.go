@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/workload/batchlimit"
+	"github.com/berthd/berth/server/internal/workload/slurm/record"
 )
 
 func parse[M proto.Message](t *testing.T, text string, m M) M {
@@ -85,13 +86,43 @@ func TestChanges(t *testing.T) {
 		{`action: update fields: "name" options {name: "a\nb"}`, running, "control character"},
 		{`action: update fields: "gpus" options {gpus: 8}`, waiting, "cannot change"},
 	} {
-		next, readmit, err := changed(job, c.p, parse(t, c.request, &berthv1.ControlSlurmJobRequest{}))
+		next, readmit, err := changed(job, c.p, caller{owner: true}, parse(t, c.request, &berthv1.ControlSlurmJobRequest{}))
 		got := fmt.Sprintf("held %t, %d s, readmit %t", next.GetHeld(), next.GetMaxRunTime().GetSeconds(), readmit)
 		if err != nil {
 			got = err.Error()
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %s", c.request, got)
+		}
+	}
+}
+
+func TestOnlyAnAdminReleasesAnAdminsHold(t *testing.T) {
+	job := parse(t, `slurm {options {}}`, &berthv1.Job{})
+	user, admin := caller{owner: true}, caller{admin: true}
+	for i, step := range []struct {
+		by                           caller
+		hold, refused, held, byAdmin bool
+	}{
+		{by: user, hold: true, held: true},
+		{by: user},
+		{by: user, hold: true, held: true},
+		{by: admin, hold: true, held: true, byAdmin: true},
+		{by: user, hold: true, held: true, byAdmin: true},
+		{by: user, refused: true, held: true, byAdmin: true},
+		{by: admin},
+	} {
+		if err := setHold(job, step.hold, step.by); (err != nil) != step.refused || job.GetHeld() != step.held || record.HeldByAdmin(job) != step.byAdmin {
+			t.Fatalf("step %d: got %v, %v", i, job, err)
+		}
+	}
+}
+
+func TestSignalFitsTheTimeLimit(t *testing.T) {
+	for limit, want := range map[time.Duration]int64{0: 90, 2 * time.Minute: 90, 90 * time.Second: 80, time.Minute: 50} {
+		job := parse(t, `groups {checkpoint {grace {seconds: 90}}} groups {}`, &berthv1.Job{})
+		if fitSignal(job, limit); job.GetGroups()[0].GetCheckpoint().GetGrace().GetSeconds() != want {
+			t.Errorf("%s: got %v", limit, job)
 		}
 	}
 }

@@ -19,6 +19,8 @@ import (
 const (
 	// killWait is Slurm's default time between SIGTERM and SIGKILL.
 	killWait = 30 * time.Second
+	// earlySignal is when a job gets a --signal that is due from its start. The script needs time to set its handler.
+	earlySignal = 10 * time.Second
 	// pidsPerCPU raises the default limit for data loaders and thread pools.
 	pidsPerCPU, minPIDs = 1024, 8192
 	defaultPriority     = 50
@@ -71,6 +73,15 @@ func spec(s *berthv1.SlurmJob, namespace, pool string) *berthv1.Job {
 		job.Constraints = append(job.Constraints, &berthv1.Constraint{Operator: "distinct_hosts", Among: job.GetName()})
 	}
 	return job
+}
+
+// fitSignal shortens a --signal lead that is not shorter than the job's time limit, which may be 0.
+func fitSignal(job *berthv1.Job, limit time.Duration) {
+	for _, g := range job.GetGroups() {
+		if c := g.GetCheckpoint(); limit > 0 && c.GetGrace().AsDuration() >= limit {
+			c.Grace = durationpb.New(max(limit-earlySignal, limit/2))
+		}
+	}
 }
 
 // useHostNetwork puts a job with several nodes in the nodes' network, if the operator has granted that, as for RoCE.

@@ -18,7 +18,9 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/security/projectpolicy"
+	"github.com/berthd/berth/server/internal/workload/batchlimit"
 	"github.com/berthd/berth/server/internal/workload/runas"
+	"github.com/berthd/berth/server/internal/workload/slurm/record"
 )
 
 // submitted is the context key of the SlurmJob that attach adds to a new job. No client can set that field.
@@ -78,6 +80,8 @@ func specIn(ctx context.Context, view *state.View, part *berthv1.SlurmJob, names
 	job := spec(part, namespace, pool)
 	useHostNetwork(job, rpc.LimitsOf(ctx, view, namespace))
 	nestContainers(job, projectpolicy.Of(view, namespace).Limits(projectpolicy.Tenant))
+	scope := batchlimit.Scope{Namespace: namespace, Pool: pool, Tenant: rpc.IsTenant(ctx)}
+	fitSignal(job, cmp.Or(job.GetMaxRunTime().AsDuration(), batchlimit.Of(view, scope).DefaultRunTime))
 	job.Locality = locality(part.GetOptions(), func() bool { return hasNVLink(view, pool) })
 	return job
 }
@@ -221,6 +225,6 @@ func attach(ctx context.Context, s *feature.Submission) error {
 		s.Job.Slurm = proto.CloneOf(job)
 		s.Job.Slurm.Cancelled, s.Job.Slurm.CancelledBy = nil, nil
 	}
-	s.Job.Held, s.Job.BeginTime = job.GetOptions().GetHold(), job.GetOptions().GetBegin()
+	s.Job.Held, s.Job.BeginTime = job.GetOptions().GetHold() || record.HeldByAdmin(stored), job.GetOptions().GetBegin()
 	return nil
 }

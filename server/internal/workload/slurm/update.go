@@ -45,7 +45,7 @@ func (s *Service) change(ctx context.Context, view *state.View, job *berthv1.Job
 	if selected < p.unfinished {
 		return problem.New(problem.Unsupported, "", "single elements of array %d cannot be held or changed", status.GetId()).WithRemedy("name the whole array")
 	}
-	next, readmit, err := changed(job, p, q)
+	next, readmit, err := changed(job, p, callerOf(ctx, job), q)
 	if err != nil {
 		return err
 	}
@@ -65,11 +65,14 @@ func (s *Service) change(ctx context.Context, view *state.View, job *berthv1.Job
 }
 
 // changed returns a job with the options of a request. readmit is set if it must pass admission again.
-func changed(job *berthv1.Job, p progress, q *berthv1.ControlSlurmJobRequest) (next *berthv1.Job, readmit bool, _ error) {
+func changed(job *berthv1.Job, p progress, by caller, q *berthv1.ControlSlurmJobRequest) (next *berthv1.Job, readmit bool, _ error) {
 	next = proto.CloneOf(job)
 	o, fields := next.GetSlurm().GetOptions(), q.GetFields()
 	if q.GetAction() != berthv1.ControlSlurmJobRequest_update {
-		o.Hold, fields = q.GetAction() == berthv1.ControlSlurmJobRequest_hold, nil
+		if err := setHold(next, q.GetAction() == berthv1.ControlSlurmJobRequest_hold, by); err != nil {
+			return nil, false, err
+		}
+		fields = nil
 	}
 	for _, field := range fields {
 		again, err := setField(next, field, q.GetOptions())
@@ -83,7 +86,7 @@ func changed(job *berthv1.Job, p progress, q *berthv1.ControlSlurmJobRequest) (n
 		}
 		readmit = readmit || again
 	}
-	next.Held, next.BeginTime = o.GetHold(), o.GetBegin()
+	next.BeginTime = o.GetBegin()
 	return next, readmit, check(o, &berthv1.SlurmSecrets{Script: []byte("#!"), Args: []string{""}}) // the secrets do not change
 }
 

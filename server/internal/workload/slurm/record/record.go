@@ -72,7 +72,16 @@ func Status(state State, job *berthv1.Job) *berthv1.SlurmJobStatus {
 	return status
 }
 
+// HeldByAdmin reports whether a job is held by a caller other than its user. Only the user's own hold is
+// also among the job's options.
+func HeldByAdmin(job *berthv1.Job) bool {
+	return job.GetHeld() && !job.GetSlurm().GetOptions().GetHold()
+}
+
 func pendingReason(state State, job *berthv1.Job, active uint32) string {
+	if HeldByAdmin(job) {
+		return "JobHeldAdmin"
+	}
 	if job.GetHeld() {
 		return "JobHeldUser"
 	}

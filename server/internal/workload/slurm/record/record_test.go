@@ -34,7 +34,8 @@ func TestInterruptedRuns(t *testing.T) {
 		want string
 	}{
 		{``, []string{preempted}, "preempted[n0] pending[]Resources"},
-		{`held: true`, []string{requeued}, "requeued[n0] pending[]JobHeldUser"},
+		{`held: true slurm {options {hold: true}}`, []string{requeued}, "requeued[n0] pending[]JobHeldUser"},
+		{`held: true`, []string{requeued}, "requeued[n0] pending[]JobHeldAdmin"},
 		{``, []string{lost, preempted, `status: complete`}, "node_fail[n0]NodeDown preempted[n1] completed[n2]"},
 		{`stopped: true`, []string{preempted}, "preempted[n0] cancelled[]"},
 		{`stopped: true`, []string{requeued, stopped}, "requeued[n0] cancelled[n1]"},
