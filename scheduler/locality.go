@@ -135,7 +135,8 @@ func (f *Fleet) explainLocality(asks []*Ask, l *locality, anywhere []Placement) 
 }
 
 // SortByTopology orders a gang's placements by ask, and then along the network's tree. Ranks follow this order, so
-// members with adjacent ranks are as close as the placement allows. Segments are in that order already.
+// members with adjacent ranks are as close as the placement allows. Each ask begins next to the last member of the
+// previous one. Segments are in that order already.
 func (f *Fleet) SortByTopology(asks []*Ask, placed []Placement) {
 	if l := f.requiredLocality(asks); l != nil && l.Segment > 0 {
 		return
@@ -158,7 +159,24 @@ func (f *Fleet) SortByTopology(asks []*Ask, placed []Placement) {
 	slices.SortStableFunc(members, func(a, b member) int {
 		return cmp.Or(cmp.Compare(a.Ask, b.Ask), slices.Compare(a.path[:], b.path[:]), cmp.Compare(a.NodeName, b.NodeName), cmp.Compare(a.NodeID, b.NodeID))
 	})
+	for start, end := 0, 0; start < len(members); start = end {
+		for end < len(members) && members[end].Ask == members[start].Ask {
+			end++
+		}
+		if start > 0 {
+			last := members[start-1].path
+			slices.SortStableFunc(members[start:end], func(a, b member) int { return sharedLevels(b.path, last) - sharedLevels(a.path, last) })
+		}
+	}
 	for i := range members {
 		placed[i] = members[i].Placement
 	}
+}
+
+// sharedLevels returns the length of the common beginning of two paths from the tree's root.
+func sharedLevels(a, b [subtree.Levels]string) (n int) {
+	for n < len(a) && a[n] == b[n] {
+		n++
+	}
+	return n
 }

@@ -291,3 +291,22 @@ func BenchmarkGangTopology(b *testing.B) {
 	b.ReportMetric(spent[1]/float64(b.N), "place-cpu-ns/op")
 	b.ReportMetric(spent[1]/spent[0], "x-without")
 }
+
+// A Slurm job has one ask for its first node, and one for the others.
+func TestRanksOfSeveralAsksFollowTheTree(t *testing.T) {
+	c := newTree(t, "s/a:2", "s/b:2")
+	asks := slices.Concat(c.gang("count=1"), c.gang("count=3"))
+	var placed []Placement
+	for _, name := range []string{"a0", "a1", "b0", "b1"} {
+		placed = append(placed, Placement{Ask: 1, NodeID: "id-" + name, NodeName: name})
+	}
+	placed[2].Ask = 0
+	c.f.SortByTopology(asks, placed)
+	var order []string
+	for _, p := range placed {
+		order = append(order, p.NodeName)
+	}
+	if want := []string{"b0", "b1", "a0", "a1"}; !slices.Equal(order, want) {
+		t.Errorf("got %v, want %v", order, want)
+	}
+}

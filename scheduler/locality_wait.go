@@ -72,6 +72,17 @@ func (f *Fleet) isPatient(asks []*Ask) bool {
 		!slices.ContainsFunc(f.claims, func(h *Hold) bool { return h.asks[0].Group.Key == g.Key })
 }
 
+// lacksOnlyCloseness reports whether a patient gang fits now, or will wait for one domain although it fits once the
+// stopping allocations have exited. A claim on their nodes would end that wait.
+func (t *Trial) lacksOnlyCloseness(asks []*Ask) bool {
+	if t.f.fitsSomewhere(asks) {
+		return true
+	}
+	defer t.undoTo(len(t.steps))
+	s := gangSearch{t: t}
+	return len(s.removeStopping(asks)) > 0 && t.f.fitsSomewhere(asks) && t.f.awaitedLocality(asks, nil) != nil
+}
+
 // keepIfClose returns a patient gang's placements, or reverts them if it waits for closer ones.
 func (f *Fleet) keepIfClose(asks []*Ask, placed []Placement) ([]Placement, []Unplaced) {
 	rule := f.awaitedLocality(asks, placed)

@@ -29,7 +29,7 @@ func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 	if len(asks) == 0 {
 		return nil, true
 	}
-	if t.f.isPatient(asks) && t.f.fitsSomewhere(asks) { // a preference is no reason to preempt
+	if t.f.isPatient(asks) && t.lacksOnlyCloseness(asks) { // a preference is no reason to preempt
 		return nil, false
 	}
 	demand := demandOf(asks)

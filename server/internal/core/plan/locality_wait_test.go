@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -51,6 +52,30 @@ func TestGangThatFitsOnlySplitWaitsAsLongAsItsLimit(t *testing.T) {
 		pass(time.Minute)
 		if c.settle(time.Second); c.running("gang") != 2 {
 			t.Fatal(describeAll(c.store.View().Allocs("")))
+		}
+	})
+}
+
+// The first nodes that a stopped job frees are on different switches.
+func TestGangWaitsForASwitchThatIsBeingFreed(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.scatter(15 * time.Minute)
+		for _, node := range []string{"n2", "n3"} {
+			c.register(newJob("on-"+node, 1, 1000, asBatch, onNode(node), limitedTo(15*time.Minute)))
+		}
+		c.settle(time.Second)
+		c.register(newJob("gang", 2, 1000, asBatch, asGang, limitedTo(10*time.Minute)))
+		c.settle(time.Second)
+		for i := range 4 {
+			c.stop(fmt.Sprint("on-n", i), false)
+		}
+		for _, i := range []int{1, 0, 2, 3} {
+			pass(time.Second)
+			c.report(berthv1.Alloc_complete, c.allocs(fmt.Sprint("on-n", i))[0].GetId())
+		}
+		c.settle(time.Second)
+		if gang := c.allocs("gang"); len(gang) != 2 || gang[0].GetNodeName()[1]%2 != gang[1].GetNodeName()[1]%2 {
+			t.Fatal(describeAll(slices.Values(gang)))
 		}
 	})
 }
