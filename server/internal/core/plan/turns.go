@@ -129,6 +129,10 @@ func (l *Loop) takesTurn(j *job, w *work) bool {
 	if w.spec.GetType() != berthv1.Job_batch || l.blocked.Len() == 0 || len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.caps.dirty) == 0 || l.hasTurn(j) {
 		return false
 	}
+	// Beyond the limits, the job would get no turn until no capacity is on offer anywhere.
+	if l.debounce(j) > maxAwaitedDebounce || len(l.yielded) >= maxOrdered {
+		return false
+	}
 	return !slices.ContainsFunc(w.asks, func(set *askSet) bool { return set.compileErr != nil || dependsOnJob(w.spec, set) })
 }
 

@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -47,5 +48,21 @@ func TestMoreFreedNodesThanTakeTurnsAreAllUsed(t *testing.T) {
 		}
 		c.settle(time.Second)
 		c.wantQueue(fmt.Sprintf("job-%d:holding", nodes))
+	})
+}
+
+func TestLargeArrayDoesNotWaitForCapacityOnOfferElsewhere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.tuning.Debounce = 2 * maxAwaitedDebounce // one allocation makes a job large
+		defer c.lead()()
+		c.node("small", 1000, 4000)
+		c.submitBatch("array", 2, 1000, 0, func(j *berthv1.Job) { j.Groups[0].MaxParallel = 1 })
+		c.node("large", 100_000, 1<<20)
+		c.submitBatch("busy", 60, 2000, 0)
+		c.settle(2 * maxDebounce)
+		c.report(berthv1.Alloc_complete, c.allocs("busy")[0].GetId(), c.allocs("array")[0].GetId())
+		c.settle(maxDebounce / 4)
+		c.wantRunning("array", 1)
 	})
 }
