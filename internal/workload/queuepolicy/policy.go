@@ -98,12 +98,14 @@ func (p Policy) Displaces(j Job, head Head) bool {
 }
 
 // MayUseHold reports whether j may be placed in the capacity that is held for head. That is
-// allowed if j displaces head, or if j is backfill that is certain to exit by BackfillUntil.
+// allowed if j displaces head, or if j is backfill that is certain to exit before BackfillUntil.
+// A tie does not count. It arises when the hold waits for an element of j that has just started, and
+// only a simulation starts the next element at the same instant.
 func (p Policy) MayUseHold(j Job, head Head, now time.Time) bool {
-	return p.Displaces(j, head) || j.MaxRunTime > 0 && !now.Add(j.MaxRunTime).After(p.BackfillUntil(head))
+	return p.Displaces(j, head) || j.MaxRunTime > 0 && now.Add(j.MaxRunTime).Before(p.BackfillUntil(head))
 }
 
-// BackfillUntil returns the time by which backfill must exit, or zero if there can be none.
+// BackfillUntil returns the time before which backfill must exit, or zero if there can be none.
 //
 // Past use keeps one namespace ahead for hours, so its large gangs get holds sooner and more often.
 // Their capacity would be idle whenever one blocking allocation has no deadline. With past use, such

@@ -46,8 +46,8 @@ func TestMayUseHold(t *testing.T) {
 		"borrower":                     {Job{Seq: 2, Priority: 99, Borrows: true}, fresh, false},
 		"lower share":                  {Job{Seq: 2, Namespace: "idle", Priority: 50}, fresh, true},
 		"lower share, hold progressed": {Job{Seq: 2, Namespace: "idle", Priority: 50}, progressed, false},
-		"exits in time":                {Job{Seq: 2, MaxRunTime: time.Hour}, timed, true},
-		"exits too late":               {Job{Seq: 2, MaxRunTime: time.Hour + 1}, timed, false},
+		"exits in time":                {Job{Seq: 2, MaxRunTime: time.Hour - 1}, timed, true},
+		"exits too late":               {Job{Seq: 2, MaxRunTime: time.Hour}, timed, false},
 		"no maximum run time":          {Job{Seq: 2}, timed, false},
 		"start of the head is unknown": {Job{Seq: 2, MaxRunTime: time.Second}, fresh, false},
 	} {

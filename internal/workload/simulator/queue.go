@@ -247,7 +247,7 @@ func (s *simulation) startable(c *class) *entry {
 	}
 	s.steps += len(c.entries) / fitSteps
 	e = c.find(func(o *entry) bool {
-		return o.MaxRunTime > 0 && o.MaxRunTime <= window && s.eligible(o)
+		return o.MaxRunTime > 0 && o.MaxRunTime < window && s.eligible(o)
 	})
 	if e == nil || s.quotaIsHeld(e) {
 		return nil

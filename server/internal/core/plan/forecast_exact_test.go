@@ -99,6 +99,15 @@ func TestForecastIsExact(t *testing.T) {
 	}
 }
 
+// In these queues, an array yields to a rival, and a hold then waits for the element that it has just started.
+func TestForecastOfAnArrayBehindItsOwnElement(t *testing.T) {
+	for _, seed := range []uint64{4, 31} {
+		withLongRun(t, func(c *cluster) {
+			submitQueue(c, seed, variations["arrays"], variations["fair share"]).compareStarts()
+		})
+	}
+}
+
 // submitQueue submits 50 jobs, which is far more than fit.
 func submitQueue(c *cluster, seed uint64, all ...variation) *replay {
 	r := newReplay(c, seed, func(n *berthv1.Node) {
