@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -110,13 +111,17 @@ func (f *Flags) makeDev(cfg *config.Config, getenv func(string) string) error {
 	cfg.Server.Enabled, cfg.Agent.Enabled = true, true
 	cfg.Server.BootstrapExpect, cfg.Server.Join, cfg.Agent.Servers = 1, nil, nil
 	// The keys of a real cluster on this host must not be used.
-	if cfg.Server.KeysFile != "" {
-		cfg.Auth, cfg.Advertise, cfg.Bind = config.Auth{}, config.Endpoints{}, cmp.Or(f.settings["bind"], config.Default().Bind)
-	}
-	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
 	if f.DataDir == "" && getenv("BERTH_DATA_DIR") == "" {
 		cfg.DataDir = "" // use a temporary directory, never the data directory of a real daemon
 	}
+	if cfg.Server.KeysFile != "" {
+		if dir, err := filepath.Abs(cfg.DataDir); cfg.DataDir != "" && err == nil && strings.HasPrefix(cfg.Server.KeysFile, dir+string(filepath.Separator)) {
+			return problem.New(problem.Invalid, "-dev", "%s has the data of a secured cluster, which development mode would serve without authentication", dir).
+				WithRemedy("choose another data directory, or run `berth server` without -dev")
+		}
+		cfg.Auth, cfg.Advertise, cfg.Bind = config.Auth{}, config.Endpoints{}, cmp.Or(f.settings["bind"], config.Default().Bind)
+	}
+	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
 	for _, listen := range []string{cfg.Bind, cfg.Addresses.HTTP, cfg.Addresses.GRPC, cfg.Addresses.Raft, cfg.Addresses.Gossip} {
 		host := listen
 		if h, _, err := net.SplitHostPort(listen); err == nil {
