@@ -58,7 +58,8 @@ func hasStandby(spec *berthv1.Job) bool {
 func (l *Loop) applyServiceChange(c *state.Change, now time.Time) {
 	before, _ := c.Before().(*berthv1.ServiceInstance)
 	after, _ := c.Item().(*berthv1.ServiceInstance)
-	if j := l.jobs[jobKey{after.GetNamespace(), after.GetJob()}]; j != nil && j.standby && before.GetReportedReady() != after.GetReportedReady() {
+	changed := before == nil || before.GetReportedReady() != after.GetReportedReady() // an allocation without services counts as passing
+	if j := l.jobs[jobKey{after.GetNamespace(), after.GetJob()}]; j != nil && j.standby && changed {
 		l.schedule(j, l.debounceTime(j, now), berthv1.Evaluation_alloc_changed)
 	}
 }
