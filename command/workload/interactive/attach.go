@@ -35,10 +35,6 @@ var (
 func (s *session) attach(parent context.Context, o *options) error {
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
-	results, err := s.planDownloads(ctx, o.download)
-	if err != nil {
-		return err
-	}
 	// The connection keeps an ephemeral session alive during the upload.
 	conn, err := s.connect(ctx)
 	if err == nil && o.upload {
@@ -58,6 +54,7 @@ func (s *session) attach(parent context.Context, o *options) error {
 	if s.restarts > 0 {
 		s.Note("The session restarted %s ago, and lost its processes and its files outside volumes and shared directories.", ui.Age(time.Since(s.alloc.GetCreateTime().AsTime())))
 	}
+	results := &downloads{pending: o.download}
 	t := &streams{App: s.App, terminal: o.terminal, input: readChunks(ctx, in), onExit: func() error { return s.download(ctx, results) }}
 	t.position.Resume = o.name == "" && o.prefix != "" // the creator of an ephemeral session needs all output
 	end, err := t.attach(ctx, conn)

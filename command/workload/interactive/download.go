@@ -3,19 +3,21 @@ package interactive
 import (
 	"context"
 	"errors"
+	"io"
 	"os"
 	"path"
 	"path/filepath"
 
 	"github.com/berthd/berth/internal/lib/filecopy"
-	"github.com/berthd/berth/internal/workload/tasktool"
-	"github.com/berthd/berth/internal/workload/unixuser"
 	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// downloadAttempts is how often a download starts again after a lost connection.
-const downloadAttempts = 3
+const (
+	// downloadAttempts is how often a download starts again after a lost connection.
+	downloadAttempts = 3
+	// probePrefix starts the names of the temporary directories that test a destination.
+	probePrefix = ".berth-"
+)
 
 // downloadDir returns the local directory that receives a path of the task. A path below the working directory keeps
 // its parents.
@@ -36,7 +38,7 @@ func checkDownloads(sources []string) error {
 		if err := os.MkdirAll(dir, 0o777); err != nil {
 			return problem.New(problem.Invalid, "-download", "%w", err)
 		}
-		probe, err := os.MkdirTemp(dir, ".berth-")
+		probe, err := os.MkdirTemp(dir, probePrefix)
 		if err != nil {
 			return problem.New(problem.Invalid, "-download", "cannot write to the directory %q: %w", dir, errors.Unwrap(err))
 		}
@@ -52,33 +54,19 @@ type downloads struct {
 	failed   []*problem.Error
 }
 
-// planDownloads returns the paths that need a copy.
-func (s *session) planDownloads(ctx context.Context, sources []string) (*downloads, error) {
-	d := &downloads{}
-	if len(sources) == 0 {
-		return d, nil
+// isInPlace reports whether the task sees the destination of a path itself, in a shared directory. A copy would replace
+// files that other jobs may have open. Equal paths prove nothing, so the task must find a new local directory.
+func (t Task) isInPlace(ctx context.Context, source string) bool {
+	dir := downloadDir(source)
+	if _, err := os.Lstat(filepath.Join(dir, filecopy.BaseName(source))); err != nil {
+		return false
 	}
-	job, err := s.client.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: s.job.GetName()}) // the servers add the shared directories
+	probe, err := os.MkdirTemp(dir, probePrefix)
 	if err != nil {
-		return nil, err
+		return false
 	}
-	start := s.job.GetGroups()[0].TaskNamed(taskName).GetEnv()[tasktool.StartDirVariable]
-	for _, source := range sources {
-		if source = path.Clean(source); !isInPlace(source, start, job.GetUnixUser().GetSharedDirectories()) {
-			d.pending = append(d.pending, source)
-		}
-	}
-	return d, nil
-}
-
-// isInPlace reports whether the command sees a path's destination itself, in a shared directory. A copy would replace
-// files that other jobs may have open.
-func isInPlace(source, start string, shared []string) bool {
-	destination, err := filepath.Abs(filepath.Join(downloadDir(source), filecopy.BaseName(source)))
-	if !path.IsAbs(source) {
-		source = path.Join(start, source)
-	}
-	return err == nil && source == destination && unixuser.Within(shared, source)
+	defer os.Remove(probe)
+	return os.Chmod(probe, 0o755) == nil && t.tool(ctx, nil, io.Discard, func(string) {}, "pack", path.Join(path.Dir(source), filepath.Base(probe))) == nil
 }
 
 // err returns the failures, and names the paths that are still pending.
@@ -92,7 +80,10 @@ func (d *downloads) err() error {
 // download copies the pending paths from the task. It returns errLost if another connection can continue.
 func (s *session) download(ctx context.Context, d *downloads) error {
 	for d.attempts++; len(d.pending) > 0; d.pending = d.pending[1:] {
-		source := d.pending[0]
+		source := path.Clean(d.pending[0])
+		if s.task().isInPlace(ctx, source) {
+			continue
+		}
 		s.Note("Downloading %s.", source)
 		err := s.task().CopyFrom(ctx, source, downloadDir(source), func(warning string) { s.Warn([]string{warning}) })
 		if problem.Is(err, problem.Unavailable) && d.attempts < downloadAttempts {
