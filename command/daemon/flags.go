@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -82,6 +83,7 @@ func (f *Flags) Load(getenv func(string) string) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	configuredDir := cfg.DataDir
 	for _, name := range slices.Sorted(maps.Keys(f.settings)) {
 		if err := cfg.Set("-"+name, FlagSettings[name].path, f.settings[name]); err != nil {
 			return nil, err
@@ -93,7 +95,7 @@ func (f *Flags) Load(getenv func(string) string) (*config.Config, error) {
 	case f.FakeNodes > 1 && f.FakeHardware == "":
 		return nil, problem.New(problem.Invalid, "-fake-nodes", "several nodes cannot share this host's hardware").WithRemedy("add -dev -fake-hardware h100")
 	case f.Dev:
-		if err := f.makeDev(cfg, getenv); err != nil {
+		if err := f.makeDev(cfg, configuredDir, getenv); err != nil {
 			return nil, err
 		}
 	case f.FakeHardware != "":
@@ -106,19 +108,30 @@ func (f *Flags) Load(getenv func(string) string) (*config.Config, error) {
 	return cfg, cfg.Check()
 }
 
-// makeDev configures a single server and agent on loopback.
-func (f *Flags) makeDev(cfg *config.Config, getenv func(string) string) error {
+// holdsSecuredCluster reports whether the data directory has a server's keys, or is that of the configured secured server.
+func holdsSecuredCluster(cfg *config.Config, configuredDir string) bool {
+	dir, err := os.Stat(cfg.DataDir)
+	if err != nil {
+		return false
+	}
+	_, noKeys := os.Stat(filepath.Join(cfg.DataDir, "keys", "server.json"))
+	configured, err := os.Stat(configuredDir)
+	return noKeys == nil || cfg.Server.KeysFile != "" && err == nil && os.SameFile(dir, configured)
+}
+
+// makeDev configures a single server and agent on loopback. configuredDir is the data directory without the flags.
+func (f *Flags) makeDev(cfg *config.Config, configuredDir string, getenv func(string) string) error {
 	cfg.Server.Enabled, cfg.Agent.Enabled = true, true
 	cfg.Server.BootstrapExpect, cfg.Server.Join, cfg.Agent.Servers = 1, nil, nil
-	// The keys of a real cluster on this host must not be used.
 	if f.DataDir == "" && getenv("BERTH_DATA_DIR") == "" {
 		cfg.DataDir = "" // use a temporary directory, never the data directory of a real daemon
 	}
+	if holdsSecuredCluster(cfg, configuredDir) {
+		return problem.New(problem.Invalid, "-dev", "%s has the data of a secured cluster, which development mode would serve without authentication", cfg.DataDir).
+			WithRemedy("choose another data directory, or run `berth server` without -dev")
+	}
+	// The keys of a real cluster on this host must not be used.
 	if cfg.Server.KeysFile != "" {
-		if dir, err := filepath.Abs(cfg.DataDir); cfg.DataDir != "" && err == nil && strings.HasPrefix(cfg.Server.KeysFile, dir+string(filepath.Separator)) {
-			return problem.New(problem.Invalid, "-dev", "%s has the data of a secured cluster, which development mode would serve without authentication", dir).
-				WithRemedy("choose another data directory, or run `berth server` without -dev")
-		}
 		cfg.Auth, cfg.Advertise, cfg.Bind = config.Auth{}, config.Endpoints{}, cmp.Or(f.settings["bind"], config.Default().Bind)
 	}
 	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
