@@ -25,8 +25,10 @@ func (c *invocation) scontrol(ctx context.Context, args []string) error {
 		return c.show(ctx, args, oneLine)
 	case "requeue":
 		return c.requeue(ctx, list)
-	case "hold", "uhold":
+	case "hold":
 		return c.change(ctx, list, &berthv1.ControlSlurmJobRequest{Action: berthv1.ControlSlurmJobRequest_hold})
+	case "uhold":
+		return c.change(ctx, list, &berthv1.ControlSlurmJobRequest{Action: berthv1.ControlSlurmJobRequest_hold, Options: &berthv1.SlurmOptions{Hold: true}})
 	case "release":
 		return c.change(ctx, list, &berthv1.ControlSlurmJobRequest{Action: berthv1.ControlSlurmJobRequest_release})
 	case "update":

@@ -119,6 +119,8 @@ func (c *invocation) shiftLimit(ctx context.Context, id jobID, q jobUpdate) erro
 		return invalid("job %d does not exist or has already finished", id.id)
 	case jobs[0].GetOptions().GetTimeLimit() == nil:
 		return invalid("TimeLimit: job %d has no time limit to change; set one without + or -", id.id)
+	case jobs[0].GetOptions().GetNodes() > 1 && len(jobs[0].GetRecords()) > 1:
+		return invalid("TimeLimit: the elements of array %d have their own time limits; set one without + or -", id.id)
 	}
 	q.Options.TimeLimit = durationpb.New(jobs[0].GetOptions().GetTimeLimit().AsDuration() + *q.shift)
 	return c.control(ctx, q.ControlSlurmJobRequest, []jobID{id}, changeError)

@@ -69,6 +69,7 @@ func changed(job *berthv1.Job, p progress, by caller, q *berthv1.ControlSlurmJob
 	next = proto.CloneOf(job)
 	o, fields := next.GetSlurm().GetOptions(), q.GetFields()
 	if q.GetAction() != berthv1.ControlSlurmJobRequest_update {
+		by.owner = by.owner || q.GetOptions().GetHold() // uhold acts for the user
 		if err := setHold(next, q.GetAction() == berthv1.ControlSlurmJobRequest_hold, by); err != nil {
 			return nil, false, err
 		}
@@ -105,6 +106,7 @@ func setField(job *berthv1.Job, field string, from *berthv1.SlurmOptions) (readm
 			return false, problem.New(problem.Invalid, "--time", "the shortest time limit is a minute")
 		}
 		o.TimeLimit, job.MaxRunTime = from.GetTimeLimit(), from.GetTimeLimit()
+		fitSignal(job, limit)
 		return old > 0 && (limit == 0 || limit > old), nil
 	case "nice":
 		o.Nice, readmit = from.GetNice(), true
