@@ -27,7 +27,7 @@ func patienceOf(g *Group) time.Duration {
 }
 
 // horizonOf returns how soon time limits must free a domain for a gang to wait for it. Later jobs can take the nodes that
-// the gang passes up. It then depends on its hold on that domain, so this bounds what waiting can cost.
+// the gang passes up. The head of the queue then depends on its hold on that domain, so this bounds its delay.
 func horizonOf(g *Group) time.Duration { return min(2*g.job.GetMaxRunTime().AsDuration(), maxHorizon) }
 
 // SetHolders lets gangs without a requirement wait for one domain. holdersOn returns a node's allocations, and now

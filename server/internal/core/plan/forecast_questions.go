@@ -109,7 +109,7 @@ func (q *whatIf) shorterLimit(ctx context.Context) (time.Duration, time.Time) {
 		}
 	}
 	gap, sooner := q.withChange(ctx, limitedTo(time.Minute))
-	limit := roundDown(gap.BackfillUntil.Sub(gap.Time))
+	limit := roundDown(gap.BackfillUntil.Sub(gap.Time) - 1) // backfill must exit before the gap ends
 	if !sooner || limit < time.Minute {
 		return 0, time.Time{}
 	}
