@@ -101,7 +101,7 @@ func (c *invocation) update(ctx context.Context, args []string) error {
 		err := c.shiftLimit(ctx, id, q)
 		if status, printed := errors.AsType[*cli.ExitStatus](err); printed {
 			exit.Code = max(exit.Code, status.Code)
-		} else if err != nil {
+		} else {
 			c.printError(err)
 			exit.Code = cli.ExitError
 		}
@@ -109,7 +109,7 @@ func (c *invocation) update(ctx context.Context, args []string) error {
 	return exit
 }
 
-// shiftLimit updates one job with a time limit that is relative to its current one.
+// shiftLimit updates one job with a time limit that is relative to its current one. Success is an ExitStatus of 0.
 func (c *invocation) shiftLimit(ctx context.Context, id jobID, q jobUpdate) error {
 	jobs, _, err := c.list(ctx, &berthv1.ListSlurmJobsRequest{Ids: []uint64{id.id}})
 	switch {
