@@ -303,9 +303,11 @@ type JobSummary struct {
 	// Whether the job works, and if not, why.
 	Health *JobHealth `protobuf:"bytes,25,opt,name=health,proto3" json:"health,omitempty"`
 	// As Job.owner.
-	Owner          string `protobuf:"bytes,26,opt,name=owner,proto3" json:"owner,omitempty"`
-	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Owner string `protobuf:"bytes,26,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Sorted names of the services that the job declares, whether or not they have instances.
+	Services       []string `protobuf:"bytes,390,rep,name=services,proto3" json:"services,omitempty"`
+	CreateRevision uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -485,6 +487,13 @@ func (x *JobSummary) GetOwner() string {
 		return x.Owner
 	}
 	return ""
+}
+
+func (x *JobSummary) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
 }
 
 func (x *JobSummary) GetCreateRevision() uint64 {
@@ -3737,6 +3746,97 @@ func (x *DrainNodeRequest) GetReason() string {
 	return ""
 }
 
+// PlanDrainRequest names a node.
+type PlanDrainRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlanDrainRequest) Reset() {
+	*x = PlanDrainRequest{}
+	mi := &file_berth_v1_api_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlanDrainRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlanDrainRequest) ProtoMessage() {}
+
+func (x *PlanDrainRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_api_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlanDrainRequest.ProtoReflect.Descriptor instead.
+func (*PlanDrainRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *PlanDrainRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+// PlanDrainResponse describes the harm that a drain would do.
+type PlanDrainResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Human-readable. Empty: all work can move, and the failure margin remains.
+	Warnings      []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlanDrainResponse) Reset() {
+	*x = PlanDrainResponse{}
+	mi := &file_berth_v1_api_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlanDrainResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlanDrainResponse) ProtoMessage() {}
+
+func (x *PlanDrainResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_api_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlanDrainResponse.ProtoReflect.Descriptor instead.
+func (*PlanDrainResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *PlanDrainResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // RemoveNodeRequest names a node.
 type RemoveNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3747,7 +3847,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[46]
+	mi := &file_berth_v1_api_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3759,7 +3859,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[46]
+	mi := &file_berth_v1_api_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +3872,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{46}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RemoveNodeRequest) GetNodeId() string {
@@ -3791,7 +3891,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[47]
+	mi := &file_berth_v1_api_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3803,7 +3903,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[47]
+	mi := &file_berth_v1_api_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3916,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{47}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{49}
 }
 
 // ListEvaluationsRequest selects evaluations.
@@ -3848,7 +3948,7 @@ type ListEvaluationsRequest struct {
 
 func (x *ListEvaluationsRequest) Reset() {
 	*x = ListEvaluationsRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[48]
+	mi := &file_berth_v1_api_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +3960,7 @@ func (x *ListEvaluationsRequest) String() string {
 func (*ListEvaluationsRequest) ProtoMessage() {}
 
 func (x *ListEvaluationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[48]
+	mi := &file_berth_v1_api_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +3973,7 @@ func (x *ListEvaluationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEvaluationsRequest.ProtoReflect.Descriptor instead.
 func (*ListEvaluationsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{48}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListEvaluationsRequest) GetJob() string {
@@ -3957,7 +4057,7 @@ type ListEvaluationsResponse struct {
 
 func (x *ListEvaluationsResponse) Reset() {
 	*x = ListEvaluationsResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[49]
+	mi := &file_berth_v1_api_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3969,7 +4069,7 @@ func (x *ListEvaluationsResponse) String() string {
 func (*ListEvaluationsResponse) ProtoMessage() {}
 
 func (x *ListEvaluationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[49]
+	mi := &file_berth_v1_api_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3982,7 +4082,7 @@ func (x *ListEvaluationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEvaluationsResponse.ProtoReflect.Descriptor instead.
 func (*ListEvaluationsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{49}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListEvaluationsResponse) GetEvaluations() []*Evaluation {
@@ -4017,7 +4117,7 @@ type GetEvaluationRequest struct {
 
 func (x *GetEvaluationRequest) Reset() {
 	*x = GetEvaluationRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[50]
+	mi := &file_berth_v1_api_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4029,7 +4129,7 @@ func (x *GetEvaluationRequest) String() string {
 func (*GetEvaluationRequest) ProtoMessage() {}
 
 func (x *GetEvaluationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[50]
+	mi := &file_berth_v1_api_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4042,7 +4142,7 @@ func (x *GetEvaluationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEvaluationRequest.ProtoReflect.Descriptor instead.
 func (*GetEvaluationRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{50}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetEvaluationRequest) GetEvaluationId() string {
@@ -4105,7 +4205,7 @@ type ListNamespacesRequest struct {
 
 func (x *ListNamespacesRequest) Reset() {
 	*x = ListNamespacesRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[51]
+	mi := &file_berth_v1_api_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4117,7 +4217,7 @@ func (x *ListNamespacesRequest) String() string {
 func (*ListNamespacesRequest) ProtoMessage() {}
 
 func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[51]
+	mi := &file_berth_v1_api_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4130,7 +4230,7 @@ func (x *ListNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*ListNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{51}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListNamespacesRequest) GetIndex() uint64 {
@@ -4200,7 +4300,7 @@ type ListNamespacesResponse struct {
 
 func (x *ListNamespacesResponse) Reset() {
 	*x = ListNamespacesResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[52]
+	mi := &file_berth_v1_api_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4212,7 +4312,7 @@ func (x *ListNamespacesResponse) String() string {
 func (*ListNamespacesResponse) ProtoMessage() {}
 
 func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[52]
+	mi := &file_berth_v1_api_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4225,7 +4325,7 @@ func (x *ListNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*ListNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{52}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListNamespacesResponse) GetNamespaces() []*Namespace {
@@ -4260,7 +4360,7 @@ type GetNamespaceRequest struct {
 
 func (x *GetNamespaceRequest) Reset() {
 	*x = GetNamespaceRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[53]
+	mi := &file_berth_v1_api_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4372,7 @@ func (x *GetNamespaceRequest) String() string {
 func (*GetNamespaceRequest) ProtoMessage() {}
 
 func (x *GetNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[53]
+	mi := &file_berth_v1_api_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4385,7 @@ func (x *GetNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*GetNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{53}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GetNamespaceRequest) GetName() string {
@@ -4335,7 +4435,7 @@ type GetNamespaceUsageRequest struct {
 
 func (x *GetNamespaceUsageRequest) Reset() {
 	*x = GetNamespaceUsageRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[54]
+	mi := &file_berth_v1_api_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4347,7 +4447,7 @@ func (x *GetNamespaceUsageRequest) String() string {
 func (*GetNamespaceUsageRequest) ProtoMessage() {}
 
 func (x *GetNamespaceUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[54]
+	mi := &file_berth_v1_api_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4360,7 +4460,7 @@ func (x *GetNamespaceUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNamespaceUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetNamespaceUsageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{54}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GetNamespaceUsageRequest) GetName() string {
@@ -4392,7 +4492,7 @@ type NamespaceUsage struct {
 
 func (x *NamespaceUsage) Reset() {
 	*x = NamespaceUsage{}
-	mi := &file_berth_v1_api_proto_msgTypes[55]
+	mi := &file_berth_v1_api_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4404,7 +4504,7 @@ func (x *NamespaceUsage) String() string {
 func (*NamespaceUsage) ProtoMessage() {}
 
 func (x *NamespaceUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[55]
+	mi := &file_berth_v1_api_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4417,7 +4517,7 @@ func (x *NamespaceUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceUsage.ProtoReflect.Descriptor instead.
 func (*NamespaceUsage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{55}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *NamespaceUsage) GetNamespace() string {
@@ -4462,7 +4562,7 @@ type SetNamespaceRequest struct {
 
 func (x *SetNamespaceRequest) Reset() {
 	*x = SetNamespaceRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[56]
+	mi := &file_berth_v1_api_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +4574,7 @@ func (x *SetNamespaceRequest) String() string {
 func (*SetNamespaceRequest) ProtoMessage() {}
 
 func (x *SetNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[56]
+	mi := &file_berth_v1_api_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4487,7 +4587,7 @@ func (x *SetNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*SetNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{56}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetNamespaceRequest) GetNamespace() *Namespace {
@@ -4521,7 +4621,7 @@ type DeleteNamespaceRequest struct {
 
 func (x *DeleteNamespaceRequest) Reset() {
 	*x = DeleteNamespaceRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[57]
+	mi := &file_berth_v1_api_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4533,7 +4633,7 @@ func (x *DeleteNamespaceRequest) String() string {
 func (*DeleteNamespaceRequest) ProtoMessage() {}
 
 func (x *DeleteNamespaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[57]
+	mi := &file_berth_v1_api_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4546,7 +4646,7 @@ func (x *DeleteNamespaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespaceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{57}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeleteNamespaceRequest) GetName() string {
@@ -4566,7 +4666,7 @@ type DeleteNamespaceResponse struct {
 
 func (x *DeleteNamespaceResponse) Reset() {
 	*x = DeleteNamespaceResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[58]
+	mi := &file_berth_v1_api_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4678,7 @@ func (x *DeleteNamespaceResponse) String() string {
 func (*DeleteNamespaceResponse) ProtoMessage() {}
 
 func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[58]
+	mi := &file_berth_v1_api_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4691,7 @@ func (x *DeleteNamespaceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNamespaceResponse.ProtoReflect.Descriptor instead.
 func (*DeleteNamespaceResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{58}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteNamespaceResponse) GetRemnants() []*NamespaceRemnant {
@@ -4611,7 +4711,7 @@ type GetRaftRequest struct {
 
 func (x *GetRaftRequest) Reset() {
 	*x = GetRaftRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[59]
+	mi := &file_berth_v1_api_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4623,7 +4723,7 @@ func (x *GetRaftRequest) String() string {
 func (*GetRaftRequest) ProtoMessage() {}
 
 func (x *GetRaftRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[59]
+	mi := &file_berth_v1_api_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4636,7 +4736,7 @@ func (x *GetRaftRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRaftRequest.ProtoReflect.Descriptor instead.
 func (*GetRaftRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{59}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetRaftRequest) GetStale() bool {
@@ -4662,7 +4762,7 @@ type GetRaftResponse struct {
 
 func (x *GetRaftResponse) Reset() {
 	*x = GetRaftResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[60]
+	mi := &file_berth_v1_api_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4774,7 @@ func (x *GetRaftResponse) String() string {
 func (*GetRaftResponse) ProtoMessage() {}
 
 func (x *GetRaftResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[60]
+	mi := &file_berth_v1_api_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4787,7 @@ func (x *GetRaftResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRaftResponse.ProtoReflect.Descriptor instead.
 func (*GetRaftResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{60}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetRaftResponse) GetPeers() []*RaftPeer {
@@ -4750,7 +4850,7 @@ type RaftPeer struct {
 
 func (x *RaftPeer) Reset() {
 	*x = RaftPeer{}
-	mi := &file_berth_v1_api_proto_msgTypes[61]
+	mi := &file_berth_v1_api_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4762,7 +4862,7 @@ func (x *RaftPeer) String() string {
 func (*RaftPeer) ProtoMessage() {}
 
 func (x *RaftPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[61]
+	mi := &file_berth_v1_api_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4775,7 +4875,7 @@ func (x *RaftPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftPeer.ProtoReflect.Descriptor instead.
 func (*RaftPeer) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{61}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RaftPeer) GetId() string {
@@ -4858,7 +4958,7 @@ type RemoveRaftPeerRequest struct {
 
 func (x *RemoveRaftPeerRequest) Reset() {
 	*x = RemoveRaftPeerRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[62]
+	mi := &file_berth_v1_api_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +4970,7 @@ func (x *RemoveRaftPeerRequest) String() string {
 func (*RemoveRaftPeerRequest) ProtoMessage() {}
 
 func (x *RemoveRaftPeerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[62]
+	mi := &file_berth_v1_api_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +4983,7 @@ func (x *RemoveRaftPeerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRaftPeerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRaftPeerRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{62}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemoveRaftPeerRequest) GetServerId() string {
@@ -4902,7 +5002,7 @@ type RemoveRaftPeerResponse struct {
 
 func (x *RemoveRaftPeerResponse) Reset() {
 	*x = RemoveRaftPeerResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[63]
+	mi := &file_berth_v1_api_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4914,7 +5014,7 @@ func (x *RemoveRaftPeerResponse) String() string {
 func (*RemoveRaftPeerResponse) ProtoMessage() {}
 
 func (x *RemoveRaftPeerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[63]
+	mi := &file_berth_v1_api_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4927,7 +5027,7 @@ func (x *RemoveRaftPeerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRaftPeerResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRaftPeerResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{63}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{65}
 }
 
 // TransferLeadershipRequest optionally names the new leader.
@@ -4940,7 +5040,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[64]
+	mi := &file_berth_v1_api_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5052,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[64]
+	mi := &file_berth_v1_api_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5065,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{64}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *TransferLeadershipRequest) GetServerId() string {
@@ -4984,7 +5084,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[65]
+	mi := &file_berth_v1_api_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5096,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[65]
+	mi := &file_berth_v1_api_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5109,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{65}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{67}
 }
 
 // SaveSnapshotRequest requests a snapshot.
@@ -5022,7 +5122,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[66]
+	mi := &file_berth_v1_api_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5034,7 +5134,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[66]
+	mi := &file_berth_v1_api_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5047,7 +5147,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{66}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SaveSnapshotRequest) GetStale() bool {
@@ -5067,7 +5167,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_berth_v1_api_proto_msgTypes[67]
+	mi := &file_berth_v1_api_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5079,7 +5179,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[67]
+	mi := &file_berth_v1_api_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5092,7 +5192,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{67}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SnapshotChunk) GetData() []byte {
@@ -5115,7 +5215,7 @@ type RestoreSnapshotResponse struct {
 
 func (x *RestoreSnapshotResponse) Reset() {
 	*x = RestoreSnapshotResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[68]
+	mi := &file_berth_v1_api_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5127,7 +5227,7 @@ func (x *RestoreSnapshotResponse) String() string {
 func (*RestoreSnapshotResponse) ProtoMessage() {}
 
 func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[68]
+	mi := &file_berth_v1_api_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5140,7 +5240,7 @@ func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{68}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RestoreSnapshotResponse) GetRevision() uint64 {
@@ -5174,7 +5274,7 @@ type GetSchedulerConfigRequest struct {
 
 func (x *GetSchedulerConfigRequest) Reset() {
 	*x = GetSchedulerConfigRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[69]
+	mi := &file_berth_v1_api_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5186,7 +5286,7 @@ func (x *GetSchedulerConfigRequest) String() string {
 func (*GetSchedulerConfigRequest) ProtoMessage() {}
 
 func (x *GetSchedulerConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[69]
+	mi := &file_berth_v1_api_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5199,7 +5299,7 @@ func (x *GetSchedulerConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSchedulerConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetSchedulerConfigRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{69}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetSchedulerConfigRequest) GetStale() bool {
@@ -5221,7 +5321,7 @@ type SetSchedulerConfigRequest struct {
 
 func (x *SetSchedulerConfigRequest) Reset() {
 	*x = SetSchedulerConfigRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[70]
+	mi := &file_berth_v1_api_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5233,7 +5333,7 @@ func (x *SetSchedulerConfigRequest) String() string {
 func (*SetSchedulerConfigRequest) ProtoMessage() {}
 
 func (x *SetSchedulerConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[70]
+	mi := &file_berth_v1_api_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5246,7 +5346,7 @@ func (x *SetSchedulerConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSchedulerConfigRequest.ProtoReflect.Descriptor instead.
 func (*SetSchedulerConfigRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{70}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetSchedulerConfigRequest) GetConfig() *SchedulerConfig {
@@ -5279,7 +5379,7 @@ type CollectGarbageRequest struct {
 
 func (x *CollectGarbageRequest) Reset() {
 	*x = CollectGarbageRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[71]
+	mi := &file_berth_v1_api_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5291,7 +5391,7 @@ func (x *CollectGarbageRequest) String() string {
 func (*CollectGarbageRequest) ProtoMessage() {}
 
 func (x *CollectGarbageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[71]
+	mi := &file_berth_v1_api_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5304,7 +5404,7 @@ func (x *CollectGarbageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectGarbageRequest.ProtoReflect.Descriptor instead.
 func (*CollectGarbageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{71}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{73}
 }
 
 // CollectGarbageResponse counts the deleted objects.
@@ -5320,7 +5420,7 @@ type CollectGarbageResponse struct {
 
 func (x *CollectGarbageResponse) Reset() {
 	*x = CollectGarbageResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[72]
+	mi := &file_berth_v1_api_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5332,7 +5432,7 @@ func (x *CollectGarbageResponse) String() string {
 func (*CollectGarbageResponse) ProtoMessage() {}
 
 func (x *CollectGarbageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[72]
+	mi := &file_berth_v1_api_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5345,7 +5445,7 @@ func (x *CollectGarbageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CollectGarbageResponse.ProtoReflect.Descriptor instead.
 func (*CollectGarbageResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{72}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CollectGarbageResponse) GetJobs() uint32 {
@@ -5385,7 +5485,7 @@ type GetMembersRequest struct {
 
 func (x *GetMembersRequest) Reset() {
 	*x = GetMembersRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[73]
+	mi := &file_berth_v1_api_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5397,7 +5497,7 @@ func (x *GetMembersRequest) String() string {
 func (*GetMembersRequest) ProtoMessage() {}
 
 func (x *GetMembersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[73]
+	mi := &file_berth_v1_api_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5410,7 +5510,7 @@ func (x *GetMembersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMembersRequest.ProtoReflect.Descriptor instead.
 func (*GetMembersRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{73}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{75}
 }
 
 // GetMembersResponse lists the servers.
@@ -5423,7 +5523,7 @@ type GetMembersResponse struct {
 
 func (x *GetMembersResponse) Reset() {
 	*x = GetMembersResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[74]
+	mi := &file_berth_v1_api_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5535,7 @@ func (x *GetMembersResponse) String() string {
 func (*GetMembersResponse) ProtoMessage() {}
 
 func (x *GetMembersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[74]
+	mi := &file_berth_v1_api_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5548,7 @@ func (x *GetMembersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMembersResponse.ProtoReflect.Descriptor instead.
 func (*GetMembersResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{74}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetMembersResponse) GetMembers() []*Member {
@@ -5485,7 +5585,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_berth_v1_api_proto_msgTypes[75]
+	mi := &file_berth_v1_api_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5597,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[75]
+	mi := &file_berth_v1_api_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5610,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{75}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Member) GetId() string {
@@ -5614,7 +5714,7 @@ type JoinServersRequest struct {
 
 func (x *JoinServersRequest) Reset() {
 	*x = JoinServersRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[76]
+	mi := &file_berth_v1_api_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5626,7 +5726,7 @@ func (x *JoinServersRequest) String() string {
 func (*JoinServersRequest) ProtoMessage() {}
 
 func (x *JoinServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[76]
+	mi := &file_berth_v1_api_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5639,7 +5739,7 @@ func (x *JoinServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinServersRequest.ProtoReflect.Descriptor instead.
 func (*JoinServersRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{76}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *JoinServersRequest) GetAddresses() []string {
@@ -5659,7 +5759,7 @@ type JoinServersResponse struct {
 
 func (x *JoinServersResponse) Reset() {
 	*x = JoinServersResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[77]
+	mi := &file_berth_v1_api_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +5771,7 @@ func (x *JoinServersResponse) String() string {
 func (*JoinServersResponse) ProtoMessage() {}
 
 func (x *JoinServersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[77]
+	mi := &file_berth_v1_api_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +5784,7 @@ func (x *JoinServersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinServersResponse.ProtoReflect.Descriptor instead.
 func (*JoinServersResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{77}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *JoinServersResponse) GetJoined() uint32 {
@@ -5703,7 +5803,7 @@ type LeaveServerRequest struct {
 
 func (x *LeaveServerRequest) Reset() {
 	*x = LeaveServerRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[78]
+	mi := &file_berth_v1_api_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5715,7 +5815,7 @@ func (x *LeaveServerRequest) String() string {
 func (*LeaveServerRequest) ProtoMessage() {}
 
 func (x *LeaveServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[78]
+	mi := &file_berth_v1_api_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5728,7 +5828,7 @@ func (x *LeaveServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveServerRequest.ProtoReflect.Descriptor instead.
 func (*LeaveServerRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{78}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{80}
 }
 
 // LeaveServerResponse is empty.
@@ -5740,7 +5840,7 @@ type LeaveServerResponse struct {
 
 func (x *LeaveServerResponse) Reset() {
 	*x = LeaveServerResponse{}
-	mi := &file_berth_v1_api_proto_msgTypes[79]
+	mi := &file_berth_v1_api_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5752,7 +5852,7 @@ func (x *LeaveServerResponse) String() string {
 func (*LeaveServerResponse) ProtoMessage() {}
 
 func (x *LeaveServerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[79]
+	mi := &file_berth_v1_api_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5765,7 +5865,7 @@ func (x *LeaveServerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveServerResponse.ProtoReflect.Descriptor instead.
 func (*LeaveServerResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{79}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{81}
 }
 
 // GetHealthRequest is empty.
@@ -5777,7 +5877,7 @@ type GetHealthRequest struct {
 
 func (x *GetHealthRequest) Reset() {
 	*x = GetHealthRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[80]
+	mi := &file_berth_v1_api_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5789,7 +5889,7 @@ func (x *GetHealthRequest) String() string {
 func (*GetHealthRequest) ProtoMessage() {}
 
 func (x *GetHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[80]
+	mi := &file_berth_v1_api_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5802,7 +5902,7 @@ func (x *GetHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetHealthRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{80}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{82}
 }
 
 // Health is the health of the responding server.
@@ -5824,7 +5924,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_berth_v1_api_proto_msgTypes[81]
+	mi := &file_berth_v1_api_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +5936,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[81]
+	mi := &file_berth_v1_api_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +5949,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{81}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Health) GetHealthy() bool {
@@ -5910,7 +6010,7 @@ type GetVersionRequest struct {
 
 func (x *GetVersionRequest) Reset() {
 	*x = GetVersionRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[82]
+	mi := &file_berth_v1_api_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5922,7 +6022,7 @@ func (x *GetVersionRequest) String() string {
 func (*GetVersionRequest) ProtoMessage() {}
 
 func (x *GetVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[82]
+	mi := &file_berth_v1_api_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5935,7 +6035,7 @@ func (x *GetVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVersionRequest.ProtoReflect.Descriptor instead.
 func (*GetVersionRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{82}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{84}
 }
 
 // Version is a build.
@@ -5958,7 +6058,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_berth_v1_api_proto_msgTypes[83]
+	mi := &file_berth_v1_api_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5970,7 +6070,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[83]
+	mi := &file_berth_v1_api_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5983,7 +6083,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{83}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Version) GetVersion() string {
@@ -6060,7 +6160,7 @@ type StreamEventsRequest struct {
 
 func (x *StreamEventsRequest) Reset() {
 	*x = StreamEventsRequest{}
-	mi := &file_berth_v1_api_proto_msgTypes[84]
+	mi := &file_berth_v1_api_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6072,7 +6172,7 @@ func (x *StreamEventsRequest) String() string {
 func (*StreamEventsRequest) ProtoMessage() {}
 
 func (x *StreamEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[84]
+	mi := &file_berth_v1_api_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6085,7 +6185,7 @@ func (x *StreamEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamEventsRequest.ProtoReflect.Descriptor instead.
 func (*StreamEventsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{84}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *StreamEventsRequest) GetIndex() uint64 {
@@ -6154,7 +6254,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_berth_v1_api_proto_msgTypes[85]
+	mi := &file_berth_v1_api_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6166,7 +6266,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_api_proto_msgTypes[85]
+	mi := &file_berth_v1_api_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6179,7 +6279,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_berth_v1_api_proto_rawDescGZIP(), []int{85}
+	return file_berth_v1_api_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Event) GetIndex() uint64 {
@@ -6452,7 +6552,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05owned\x18\x01 \x01(\bR\x05owned\"d\n" +
 	"\x10ListJobsResponse\x12(\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x14.berth.v1.JobSummaryR\x04jobs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xc0\x06\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xdd\x06\n" +
 	"\n" +
 	"JobSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -6478,7 +6578,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x06failed\x18\x12 \x01(\bR\x06failed\x12\x18\n" +
 	"\asession\x18= \x01(\bR\asession\x12+\n" +
 	"\x06health\x18\x19 \x01(\v2\x13.berth.v1.JobHealthR\x06health\x12\x14\n" +
-	"\x05owner\x18\x1a \x01(\tR\x05owner\x12'\n" +
+	"\x05owner\x18\x1a \x01(\tR\x05owner\x12\x1b\n" +
+	"\bservices\x18\x86\x03 \x03(\tR\bservices\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xdb\x02\n" +
 	"\fGroupSummary\x12\x14\n" +
@@ -6751,7 +6852,11 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\rignore_system\x18\x03 \x01(\bR\fignoreSystem\x12\x18\n" +
 	"\adisable\x18\x04 \x01(\bR\adisable\x12'\n" +
 	"\x0fkeep_ineligible\x18\x05 \x01(\bR\x0ekeepIneligible\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\",\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"+\n" +
+	"\x10PlanDrainRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"/\n" +
+	"\x11PlanDrainResponse\x12\x1a\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\",\n" +
 	"\x11RemoveNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x14\n" +
 	"\x12RemoveNodeResponse\"\xaf\x02\n" +
@@ -6991,13 +7096,15 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\tListFiles\x12\x1a.berth.v1.ListFilesRequest\x1a\x1b.berth.v1.ListFilesResponse\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/allocs/{alloc_id}/files\x12]\n" +
 	"\bStatFile\x12\x19.berth.v1.StatFileRequest\x1a\x12.berth.v1.FileInfo\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/stat\x12l\n" +
 	"\fGetDiskUsage\x12\x1d.berth.v1.GetDiskUsageRequest\x1a\x13.berth.v1.DiskUsage\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/allocs/{alloc_id}/disk-usage\x12`\n" +
-	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\x9a\t\n" +
+	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\x88\n" +
+	"\n" +
 	"\vNodeService\x12W\n" +
 	"\tListNodes\x12\x1a.berth.v1.ListNodesRequest\x1a\x1b.berth.v1.ListNodesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/nodes\x12P\n" +
 	"\aGetNode\x12\x18.berth.v1.GetNodeRequest\x1a\x0e.berth.v1.Node\"\x1b\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/nodes/{node_id}\x12`\n" +
 	"\fGetNodeUsage\x12\x18.berth.v1.GetNodeRequest\x1a\x13.berth.v1.NodeUsage\"!\x82\xd3\xe4\x93\x02\x1b\x12\x19/v1/nodes/{node_id}/usage\x12\x8b\x01\n" +
 	"\x12SetNodeEligibility\x12#.berth.v1.SetNodeEligibilityRequest\x1a$.berth.v1.SetNodeEligibilityResponse\"*\x82\xd3\xe4\x93\x02$:\x01*\"\x1f/v1/nodes/{node_id}/eligibility\x12]\n" +
-	"\tDrainNode\x12\x1a.berth.v1.DrainNodeRequest\x1a\x0e.berth.v1.Node\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/nodes/{node_id}/drain\x12U\n" +
+	"\tDrainNode\x12\x1a.berth.v1.DrainNodeRequest\x1a\x0e.berth.v1.Node\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/nodes/{node_id}/drain\x12l\n" +
+	"\tPlanDrain\x12\x1a.berth.v1.PlanDrainRequest\x1a\x1b.berth.v1.PlanDrainResponse\"&\x82\xd3\xe4\x93\x02 \x12\x1e/v1/nodes/{node_id}/drain/plan\x12U\n" +
 	"\vGetTopology\x12\x1c.berth.v1.GetTopologyRequest\x1a\x12.berth.v1.Topology\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/topology\x12i\n" +
 	"\rSetNodePlaces\x12\x1e.berth.v1.SetNodePlacesRequest\x1a\x1f.berth.v1.SetNodePlacesResponse\"\x17\x82\xd3\xe4\x93\x02\x11:\x01*\"\f/v1/topology\x12f\n" +
 	"\rSetNodeTaints\x12\x1e.berth.v1.SetNodeTaintsRequest\x1a\x0e.berth.v1.Node\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/nodes/{node_id}/taints\x12\x93\x01\n" +
@@ -7057,7 +7164,7 @@ func file_berth_v1_api_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_api_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_api_proto_msgTypes = make([]protoimpl.MessageInfo, 88)
+var file_berth_v1_api_proto_msgTypes = make([]protoimpl.MessageInfo, 90)
 var file_berth_v1_api_proto_goTypes = []any{
 	(FieldDiff_Kind)(0),                     // 0: berth.v1.FieldDiff.Kind
 	(*ListJobsRequest)(nil),                 // 1: berth.v1.ListJobsRequest
@@ -7106,216 +7213,218 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*SetNodeEligibilityResponse)(nil),      // 44: berth.v1.SetNodeEligibilityResponse
 	(*SetNodeTaintsRequest)(nil),            // 45: berth.v1.SetNodeTaintsRequest
 	(*DrainNodeRequest)(nil),                // 46: berth.v1.DrainNodeRequest
-	(*RemoveNodeRequest)(nil),               // 47: berth.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),              // 48: berth.v1.RemoveNodeResponse
-	(*ListEvaluationsRequest)(nil),          // 49: berth.v1.ListEvaluationsRequest
-	(*ListEvaluationsResponse)(nil),         // 50: berth.v1.ListEvaluationsResponse
-	(*GetEvaluationRequest)(nil),            // 51: berth.v1.GetEvaluationRequest
-	(*ListNamespacesRequest)(nil),           // 52: berth.v1.ListNamespacesRequest
-	(*ListNamespacesResponse)(nil),          // 53: berth.v1.ListNamespacesResponse
-	(*GetNamespaceRequest)(nil),             // 54: berth.v1.GetNamespaceRequest
-	(*GetNamespaceUsageRequest)(nil),        // 55: berth.v1.GetNamespaceUsageRequest
-	(*NamespaceUsage)(nil),                  // 56: berth.v1.NamespaceUsage
-	(*SetNamespaceRequest)(nil),             // 57: berth.v1.SetNamespaceRequest
-	(*DeleteNamespaceRequest)(nil),          // 58: berth.v1.DeleteNamespaceRequest
-	(*DeleteNamespaceResponse)(nil),         // 59: berth.v1.DeleteNamespaceResponse
-	(*GetRaftRequest)(nil),                  // 60: berth.v1.GetRaftRequest
-	(*GetRaftResponse)(nil),                 // 61: berth.v1.GetRaftResponse
-	(*RaftPeer)(nil),                        // 62: berth.v1.RaftPeer
-	(*RemoveRaftPeerRequest)(nil),           // 63: berth.v1.RemoveRaftPeerRequest
-	(*RemoveRaftPeerResponse)(nil),          // 64: berth.v1.RemoveRaftPeerResponse
-	(*TransferLeadershipRequest)(nil),       // 65: berth.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil),      // 66: berth.v1.TransferLeadershipResponse
-	(*SaveSnapshotRequest)(nil),             // 67: berth.v1.SaveSnapshotRequest
-	(*SnapshotChunk)(nil),                   // 68: berth.v1.SnapshotChunk
-	(*RestoreSnapshotResponse)(nil),         // 69: berth.v1.RestoreSnapshotResponse
-	(*GetSchedulerConfigRequest)(nil),       // 70: berth.v1.GetSchedulerConfigRequest
-	(*SetSchedulerConfigRequest)(nil),       // 71: berth.v1.SetSchedulerConfigRequest
-	(*CollectGarbageRequest)(nil),           // 72: berth.v1.CollectGarbageRequest
-	(*CollectGarbageResponse)(nil),          // 73: berth.v1.CollectGarbageResponse
-	(*GetMembersRequest)(nil),               // 74: berth.v1.GetMembersRequest
-	(*GetMembersResponse)(nil),              // 75: berth.v1.GetMembersResponse
-	(*Member)(nil),                          // 76: berth.v1.Member
-	(*JoinServersRequest)(nil),              // 77: berth.v1.JoinServersRequest
-	(*JoinServersResponse)(nil),             // 78: berth.v1.JoinServersResponse
-	(*LeaveServerRequest)(nil),              // 79: berth.v1.LeaveServerRequest
-	(*LeaveServerResponse)(nil),             // 80: berth.v1.LeaveServerResponse
-	(*GetHealthRequest)(nil),                // 81: berth.v1.GetHealthRequest
-	(*Health)(nil),                          // 82: berth.v1.Health
-	(*GetVersionRequest)(nil),               // 83: berth.v1.GetVersionRequest
-	(*Version)(nil),                         // 84: berth.v1.Version
-	(*StreamEventsRequest)(nil),             // 85: berth.v1.StreamEventsRequest
-	(*Event)(nil),                           // 86: berth.v1.Event
-	nil,                                     // 87: berth.v1.ParseJobRequest.VariablesEntry
-	nil,                                     // 88: berth.v1.DispatchJobRequest.MetaEntry
-	(*durationpb.Duration)(nil),             // 89: google.protobuf.Duration
-	(Job_Type)(0),                           // 90: berth.v1.Job.Type
-	(Job_Status)(0),                         // 91: berth.v1.Job.Status
-	(*timestamppb.Timestamp)(nil),           // 92: google.protobuf.Timestamp
-	(*JobHealth)(nil),                       // 93: berth.v1.JobHealth
-	(*Job)(nil),                             // 94: berth.v1.Job
-	(*GroupOutcome)(nil),                    // 95: berth.v1.GroupOutcome
-	(*Problem)(nil),                         // 96: berth.v1.Problem
-	(*ScalingEvent)(nil),                    // 97: berth.v1.ScalingEvent
-	(*ScalingDecision)(nil),                 // 98: berth.v1.ScalingDecision
-	(*Evaluation)(nil),                      // 99: berth.v1.Evaluation
-	(*Deployment)(nil),                      // 100: berth.v1.Deployment
-	(*SizeRecommendation)(nil),              // 101: berth.v1.SizeRecommendation
-	(*Alloc)(nil),                           // 102: berth.v1.Alloc
-	(*Node)(nil),                            // 103: berth.v1.Node
-	(Node_Eligibility)(0),                   // 104: berth.v1.Node.Eligibility
-	(*Taint)(nil),                           // 105: berth.v1.Taint
-	(*Namespace)(nil),                       // 106: berth.v1.Namespace
-	(*Quota)(nil),                           // 107: berth.v1.Quota
-	(*BackupPolicy)(nil),                    // 108: berth.v1.BackupPolicy
-	(*NamespaceRemnant)(nil),                // 109: berth.v1.NamespaceRemnant
-	(*SchedulerConfig)(nil),                 // 110: berth.v1.SchedulerConfig
-	(*Reservation)(nil),                     // 111: berth.v1.Reservation
-	(*ServiceInstance)(nil),                 // 112: berth.v1.ServiceInstance
-	(*Variable)(nil),                        // 113: berth.v1.Variable
-	(*Image)(nil),                           // 114: berth.v1.Image
-	(*Volume)(nil),                          // 115: berth.v1.Volume
-	(*Machine)(nil),                         // 116: berth.v1.Machine
-	(*Resource)(nil),                        // 117: berth.v1.Resource
-	(*PowerAllocRequest)(nil),               // 118: berth.v1.PowerAllocRequest
-	(*RestartAllocRequest)(nil),             // 119: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),              // 120: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                     // 121: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                       // 122: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                     // 123: berth.v1.AttachFrame
-	(*TunnelFrame)(nil),                     // 124: berth.v1.TunnelFrame
-	(*SetGuestLoginRequest)(nil),            // 125: berth.v1.SetGuestLoginRequest
-	(*ControlAllocRequest)(nil),             // 126: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),          // 127: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),            // 128: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),       // 129: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),              // 130: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),      // 131: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),                // 132: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),                 // 133: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),             // 134: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),                 // 135: berth.v1.ReadFileRequest
-	(*GetTopologyRequest)(nil),              // 136: berth.v1.GetTopologyRequest
-	(*SetNodePlacesRequest)(nil),            // 137: berth.v1.SetNodePlacesRequest
-	(*ClearNodeConditionsRequest)(nil),      // 138: berth.v1.ClearNodeConditionsRequest
-	(*ListCrashGroupsRequest)(nil),          // 139: berth.v1.ListCrashGroupsRequest
-	(*GetQueueRequest)(nil),                 // 140: berth.v1.GetQueueRequest
-	(*BackUpClusterRequest)(nil),            // 141: berth.v1.BackUpClusterRequest
-	(*RevealClusterPassphraseRequest)(nil),  // 142: berth.v1.RevealClusterPassphraseRequest
-	(*ListClusterBackupsRequest)(nil),       // 143: berth.v1.ListClusterBackupsRequest
-	(*ListMissingImageFilesRequest)(nil),    // 144: berth.v1.ListMissingImageFilesRequest
-	(*PlanRebalanceRequest)(nil),            // 145: berth.v1.PlanRebalanceRequest
-	(*CheckUpgradeRequest)(nil),             // 146: berth.v1.CheckUpgradeRequest
-	(*GetDiagnosticsRequest)(nil),           // 147: berth.v1.GetDiagnosticsRequest
-	(*RestartAllocResponse)(nil),            // 148: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),             // 149: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                        // 150: berth.v1.LogFrame
-	(*SetGuestLoginResponse)(nil),           // 151: berth.v1.SetGuestLoginResponse
-	(*ControlAllocResponse)(nil),            // 152: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),         // 153: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),                   // 154: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),      // 155: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),             // 156: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil),     // 157: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),               // 158: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                        // 159: berth.v1.FileInfo
-	(*DiskUsage)(nil),                       // 160: berth.v1.DiskUsage
-	(*FileChunk)(nil),                       // 161: berth.v1.FileChunk
-	(*NodeUsage)(nil),                       // 162: berth.v1.NodeUsage
-	(*Topology)(nil),                        // 163: berth.v1.Topology
-	(*SetNodePlacesResponse)(nil),           // 164: berth.v1.SetNodePlacesResponse
-	(*ClearNodeConditionsResponse)(nil),     // 165: berth.v1.ClearNodeConditionsResponse
-	(*ListCrashGroupsResponse)(nil),         // 166: berth.v1.ListCrashGroupsResponse
-	(*Queue)(nil),                           // 167: berth.v1.Queue
-	(*ClusterBackup)(nil),                   // 168: berth.v1.ClusterBackup
-	(*RevealClusterPassphraseResponse)(nil), // 169: berth.v1.RevealClusterPassphraseResponse
-	(*ListClusterBackupsResponse)(nil),      // 170: berth.v1.ListClusterBackupsResponse
-	(*ImageFiles)(nil),                      // 171: berth.v1.ImageFiles
-	(*RebalancePlan)(nil),                   // 172: berth.v1.RebalancePlan
-	(*UpgradeReport)(nil),                   // 173: berth.v1.UpgradeReport
-	(*Diagnostics)(nil),                     // 174: berth.v1.Diagnostics
+	(*PlanDrainRequest)(nil),                // 47: berth.v1.PlanDrainRequest
+	(*PlanDrainResponse)(nil),               // 48: berth.v1.PlanDrainResponse
+	(*RemoveNodeRequest)(nil),               // 49: berth.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),              // 50: berth.v1.RemoveNodeResponse
+	(*ListEvaluationsRequest)(nil),          // 51: berth.v1.ListEvaluationsRequest
+	(*ListEvaluationsResponse)(nil),         // 52: berth.v1.ListEvaluationsResponse
+	(*GetEvaluationRequest)(nil),            // 53: berth.v1.GetEvaluationRequest
+	(*ListNamespacesRequest)(nil),           // 54: berth.v1.ListNamespacesRequest
+	(*ListNamespacesResponse)(nil),          // 55: berth.v1.ListNamespacesResponse
+	(*GetNamespaceRequest)(nil),             // 56: berth.v1.GetNamespaceRequest
+	(*GetNamespaceUsageRequest)(nil),        // 57: berth.v1.GetNamespaceUsageRequest
+	(*NamespaceUsage)(nil),                  // 58: berth.v1.NamespaceUsage
+	(*SetNamespaceRequest)(nil),             // 59: berth.v1.SetNamespaceRequest
+	(*DeleteNamespaceRequest)(nil),          // 60: berth.v1.DeleteNamespaceRequest
+	(*DeleteNamespaceResponse)(nil),         // 61: berth.v1.DeleteNamespaceResponse
+	(*GetRaftRequest)(nil),                  // 62: berth.v1.GetRaftRequest
+	(*GetRaftResponse)(nil),                 // 63: berth.v1.GetRaftResponse
+	(*RaftPeer)(nil),                        // 64: berth.v1.RaftPeer
+	(*RemoveRaftPeerRequest)(nil),           // 65: berth.v1.RemoveRaftPeerRequest
+	(*RemoveRaftPeerResponse)(nil),          // 66: berth.v1.RemoveRaftPeerResponse
+	(*TransferLeadershipRequest)(nil),       // 67: berth.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil),      // 68: berth.v1.TransferLeadershipResponse
+	(*SaveSnapshotRequest)(nil),             // 69: berth.v1.SaveSnapshotRequest
+	(*SnapshotChunk)(nil),                   // 70: berth.v1.SnapshotChunk
+	(*RestoreSnapshotResponse)(nil),         // 71: berth.v1.RestoreSnapshotResponse
+	(*GetSchedulerConfigRequest)(nil),       // 72: berth.v1.GetSchedulerConfigRequest
+	(*SetSchedulerConfigRequest)(nil),       // 73: berth.v1.SetSchedulerConfigRequest
+	(*CollectGarbageRequest)(nil),           // 74: berth.v1.CollectGarbageRequest
+	(*CollectGarbageResponse)(nil),          // 75: berth.v1.CollectGarbageResponse
+	(*GetMembersRequest)(nil),               // 76: berth.v1.GetMembersRequest
+	(*GetMembersResponse)(nil),              // 77: berth.v1.GetMembersResponse
+	(*Member)(nil),                          // 78: berth.v1.Member
+	(*JoinServersRequest)(nil),              // 79: berth.v1.JoinServersRequest
+	(*JoinServersResponse)(nil),             // 80: berth.v1.JoinServersResponse
+	(*LeaveServerRequest)(nil),              // 81: berth.v1.LeaveServerRequest
+	(*LeaveServerResponse)(nil),             // 82: berth.v1.LeaveServerResponse
+	(*GetHealthRequest)(nil),                // 83: berth.v1.GetHealthRequest
+	(*Health)(nil),                          // 84: berth.v1.Health
+	(*GetVersionRequest)(nil),               // 85: berth.v1.GetVersionRequest
+	(*Version)(nil),                         // 86: berth.v1.Version
+	(*StreamEventsRequest)(nil),             // 87: berth.v1.StreamEventsRequest
+	(*Event)(nil),                           // 88: berth.v1.Event
+	nil,                                     // 89: berth.v1.ParseJobRequest.VariablesEntry
+	nil,                                     // 90: berth.v1.DispatchJobRequest.MetaEntry
+	(*durationpb.Duration)(nil),             // 91: google.protobuf.Duration
+	(Job_Type)(0),                           // 92: berth.v1.Job.Type
+	(Job_Status)(0),                         // 93: berth.v1.Job.Status
+	(*timestamppb.Timestamp)(nil),           // 94: google.protobuf.Timestamp
+	(*JobHealth)(nil),                       // 95: berth.v1.JobHealth
+	(*Job)(nil),                             // 96: berth.v1.Job
+	(*GroupOutcome)(nil),                    // 97: berth.v1.GroupOutcome
+	(*Problem)(nil),                         // 98: berth.v1.Problem
+	(*ScalingEvent)(nil),                    // 99: berth.v1.ScalingEvent
+	(*ScalingDecision)(nil),                 // 100: berth.v1.ScalingDecision
+	(*Evaluation)(nil),                      // 101: berth.v1.Evaluation
+	(*Deployment)(nil),                      // 102: berth.v1.Deployment
+	(*SizeRecommendation)(nil),              // 103: berth.v1.SizeRecommendation
+	(*Alloc)(nil),                           // 104: berth.v1.Alloc
+	(*Node)(nil),                            // 105: berth.v1.Node
+	(Node_Eligibility)(0),                   // 106: berth.v1.Node.Eligibility
+	(*Taint)(nil),                           // 107: berth.v1.Taint
+	(*Namespace)(nil),                       // 108: berth.v1.Namespace
+	(*Quota)(nil),                           // 109: berth.v1.Quota
+	(*BackupPolicy)(nil),                    // 110: berth.v1.BackupPolicy
+	(*NamespaceRemnant)(nil),                // 111: berth.v1.NamespaceRemnant
+	(*SchedulerConfig)(nil),                 // 112: berth.v1.SchedulerConfig
+	(*Reservation)(nil),                     // 113: berth.v1.Reservation
+	(*ServiceInstance)(nil),                 // 114: berth.v1.ServiceInstance
+	(*Variable)(nil),                        // 115: berth.v1.Variable
+	(*Image)(nil),                           // 116: berth.v1.Image
+	(*Volume)(nil),                          // 117: berth.v1.Volume
+	(*Machine)(nil),                         // 118: berth.v1.Machine
+	(*Resource)(nil),                        // 119: berth.v1.Resource
+	(*PowerAllocRequest)(nil),               // 120: berth.v1.PowerAllocRequest
+	(*RestartAllocRequest)(nil),             // 121: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),              // 122: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                     // 123: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                       // 124: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                     // 125: berth.v1.AttachFrame
+	(*TunnelFrame)(nil),                     // 126: berth.v1.TunnelFrame
+	(*SetGuestLoginRequest)(nil),            // 127: berth.v1.SetGuestLoginRequest
+	(*ControlAllocRequest)(nil),             // 128: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),          // 129: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),            // 130: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),       // 131: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),              // 132: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),      // 133: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),                // 134: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),                 // 135: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),             // 136: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),                 // 137: berth.v1.ReadFileRequest
+	(*GetTopologyRequest)(nil),              // 138: berth.v1.GetTopologyRequest
+	(*SetNodePlacesRequest)(nil),            // 139: berth.v1.SetNodePlacesRequest
+	(*ClearNodeConditionsRequest)(nil),      // 140: berth.v1.ClearNodeConditionsRequest
+	(*ListCrashGroupsRequest)(nil),          // 141: berth.v1.ListCrashGroupsRequest
+	(*GetQueueRequest)(nil),                 // 142: berth.v1.GetQueueRequest
+	(*BackUpClusterRequest)(nil),            // 143: berth.v1.BackUpClusterRequest
+	(*RevealClusterPassphraseRequest)(nil),  // 144: berth.v1.RevealClusterPassphraseRequest
+	(*ListClusterBackupsRequest)(nil),       // 145: berth.v1.ListClusterBackupsRequest
+	(*ListMissingImageFilesRequest)(nil),    // 146: berth.v1.ListMissingImageFilesRequest
+	(*PlanRebalanceRequest)(nil),            // 147: berth.v1.PlanRebalanceRequest
+	(*CheckUpgradeRequest)(nil),             // 148: berth.v1.CheckUpgradeRequest
+	(*GetDiagnosticsRequest)(nil),           // 149: berth.v1.GetDiagnosticsRequest
+	(*RestartAllocResponse)(nil),            // 150: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),             // 151: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                        // 152: berth.v1.LogFrame
+	(*SetGuestLoginResponse)(nil),           // 153: berth.v1.SetGuestLoginResponse
+	(*ControlAllocResponse)(nil),            // 154: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),         // 155: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),                   // 156: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),      // 157: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),             // 158: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil),     // 159: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),               // 160: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                        // 161: berth.v1.FileInfo
+	(*DiskUsage)(nil),                       // 162: berth.v1.DiskUsage
+	(*FileChunk)(nil),                       // 163: berth.v1.FileChunk
+	(*NodeUsage)(nil),                       // 164: berth.v1.NodeUsage
+	(*Topology)(nil),                        // 165: berth.v1.Topology
+	(*SetNodePlacesResponse)(nil),           // 166: berth.v1.SetNodePlacesResponse
+	(*ClearNodeConditionsResponse)(nil),     // 167: berth.v1.ClearNodeConditionsResponse
+	(*ListCrashGroupsResponse)(nil),         // 168: berth.v1.ListCrashGroupsResponse
+	(*Queue)(nil),                           // 169: berth.v1.Queue
+	(*ClusterBackup)(nil),                   // 170: berth.v1.ClusterBackup
+	(*RevealClusterPassphraseResponse)(nil), // 171: berth.v1.RevealClusterPassphraseResponse
+	(*ListClusterBackupsResponse)(nil),      // 172: berth.v1.ListClusterBackupsResponse
+	(*ImageFiles)(nil),                      // 173: berth.v1.ImageFiles
+	(*RebalancePlan)(nil),                   // 174: berth.v1.RebalancePlan
+	(*UpgradeReport)(nil),                   // 175: berth.v1.UpgradeReport
+	(*Diagnostics)(nil),                     // 176: berth.v1.Diagnostics
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
-	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
+	91,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
 	3,   // 1: berth.v1.ListJobsResponse.jobs:type_name -> berth.v1.JobSummary
-	90,  // 2: berth.v1.JobSummary.type:type_name -> berth.v1.Job.Type
-	91,  // 3: berth.v1.JobSummary.status:type_name -> berth.v1.Job.Status
-	92,  // 4: berth.v1.JobSummary.submit_time:type_name -> google.protobuf.Timestamp
+	92,  // 2: berth.v1.JobSummary.type:type_name -> berth.v1.Job.Type
+	93,  // 3: berth.v1.JobSummary.status:type_name -> berth.v1.Job.Status
+	94,  // 4: berth.v1.JobSummary.submit_time:type_name -> google.protobuf.Timestamp
 	4,   // 5: berth.v1.JobSummary.groups:type_name -> berth.v1.GroupSummary
-	92,  // 6: berth.v1.JobSummary.next_scheduled:type_name -> google.protobuf.Timestamp
-	92,  // 7: berth.v1.JobSummary.disks_until:type_name -> google.protobuf.Timestamp
-	93,  // 8: berth.v1.JobSummary.health:type_name -> berth.v1.JobHealth
-	89,  // 9: berth.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
-	94,  // 10: berth.v1.RegisterJobRequest.job:type_name -> berth.v1.Job
+	94,  // 6: berth.v1.JobSummary.next_scheduled:type_name -> google.protobuf.Timestamp
+	94,  // 7: berth.v1.JobSummary.disks_until:type_name -> google.protobuf.Timestamp
+	95,  // 8: berth.v1.JobSummary.health:type_name -> berth.v1.JobHealth
+	91,  // 9: berth.v1.GetJobRequest.wait:type_name -> google.protobuf.Duration
+	96,  // 10: berth.v1.RegisterJobRequest.job:type_name -> berth.v1.Job
 	9,   // 11: berth.v1.RegisterJobResponse.plan:type_name -> berth.v1.PlanJobResponse
-	94,  // 12: berth.v1.PlanJobRequest.job:type_name -> berth.v1.Job
-	95,  // 13: berth.v1.PlanJobResponse.groups:type_name -> berth.v1.GroupOutcome
+	96,  // 12: berth.v1.PlanJobRequest.job:type_name -> berth.v1.Job
+	97,  // 13: berth.v1.PlanJobResponse.groups:type_name -> berth.v1.GroupOutcome
 	10,  // 14: berth.v1.PlanJobResponse.diff:type_name -> berth.v1.FieldDiff
-	92,  // 15: berth.v1.PlanJobResponse.next_scheduled:type_name -> google.protobuf.Timestamp
-	92,  // 16: berth.v1.PlanJobResponse.expected_start:type_name -> google.protobuf.Timestamp
-	92,  // 17: berth.v1.PlanJobResponse.start_by:type_name -> google.protobuf.Timestamp
+	94,  // 15: berth.v1.PlanJobResponse.next_scheduled:type_name -> google.protobuf.Timestamp
+	94,  // 16: berth.v1.PlanJobResponse.expected_start:type_name -> google.protobuf.Timestamp
+	94,  // 17: berth.v1.PlanJobResponse.start_by:type_name -> google.protobuf.Timestamp
 	0,   // 18: berth.v1.FieldDiff.kind:type_name -> berth.v1.FieldDiff.Kind
-	94,  // 19: berth.v1.ValidateJobRequest.job:type_name -> berth.v1.Job
-	96,  // 20: berth.v1.ValidateJobResponse.problems:type_name -> berth.v1.Problem
-	87,  // 21: berth.v1.ParseJobRequest.variables:type_name -> berth.v1.ParseJobRequest.VariablesEntry
-	88,  // 22: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
-	89,  // 23: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
-	97,  // 24: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
-	98,  // 25: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
-	89,  // 26: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
+	96,  // 19: berth.v1.ValidateJobRequest.job:type_name -> berth.v1.Job
+	98,  // 20: berth.v1.ValidateJobResponse.problems:type_name -> berth.v1.Problem
+	89,  // 21: berth.v1.ParseJobRequest.variables:type_name -> berth.v1.ParseJobRequest.VariablesEntry
+	90,  // 22: berth.v1.DispatchJobRequest.meta:type_name -> berth.v1.DispatchJobRequest.MetaEntry
+	91,  // 23: berth.v1.ListScalingEventsRequest.wait:type_name -> google.protobuf.Duration
+	99,  // 24: berth.v1.ListScalingEventsResponse.events:type_name -> berth.v1.ScalingEvent
+	100, // 25: berth.v1.ListScalingEventsResponse.decisions:type_name -> berth.v1.ScalingDecision
+	91,  // 26: berth.v1.GetJobHistoryRequest.wait:type_name -> google.protobuf.Duration
 	29,  // 27: berth.v1.GetJobHistoryResponse.versions:type_name -> berth.v1.JobVersion
-	94,  // 28: berth.v1.JobVersion.job:type_name -> berth.v1.Job
+	96,  // 28: berth.v1.JobVersion.job:type_name -> berth.v1.Job
 	10,  // 29: berth.v1.JobVersion.diff:type_name -> berth.v1.FieldDiff
-	89,  // 30: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
-	94,  // 31: berth.v1.JobStatus.job:type_name -> berth.v1.Job
+	91,  // 30: berth.v1.GetJobStatusRequest.wait:type_name -> google.protobuf.Duration
+	96,  // 31: berth.v1.JobStatus.job:type_name -> berth.v1.Job
 	4,   // 32: berth.v1.JobStatus.groups:type_name -> berth.v1.GroupSummary
-	99,  // 33: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
-	100, // 34: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
-	92,  // 35: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
+	101, // 33: berth.v1.JobStatus.evaluation:type_name -> berth.v1.Evaluation
+	102, // 34: berth.v1.JobStatus.deployment:type_name -> berth.v1.Deployment
+	94,  // 35: berth.v1.JobStatus.next_scheduled:type_name -> google.protobuf.Timestamp
 	3,   // 36: berth.v1.JobStatus.children:type_name -> berth.v1.JobSummary
-	93,  // 37: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
-	98,  // 38: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
-	101, // 39: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
-	89,  // 40: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
-	102, // 41: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
-	89,  // 42: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 43: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
-	103, // 44: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
-	89,  // 45: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
-	104, // 46: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
-	105, // 47: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
-	89,  // 48: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
-	89,  // 49: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
-	99,  // 50: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
-	89,  // 51: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
-	89,  // 52: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
-	106, // 53: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
-	89,  // 54: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
-	107, // 55: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
-	107, // 56: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
-	108, // 57: berth.v1.NamespaceUsage.backup:type_name -> berth.v1.BackupPolicy
-	106, // 58: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
-	109, // 59: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
-	62,  // 60: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
-	62,  // 61: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
-	89,  // 62: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
-	110, // 63: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
-	76,  // 64: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
-	89,  // 65: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
-	92,  // 66: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
-	94,  // 67: berth.v1.Event.job:type_name -> berth.v1.Job
-	102, // 68: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
-	103, // 69: berth.v1.Event.node:type_name -> berth.v1.Node
-	99,  // 70: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
-	106, // 71: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
-	111, // 72: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
-	112, // 73: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
-	100, // 74: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
-	113, // 75: berth.v1.Event.variable:type_name -> berth.v1.Variable
-	114, // 76: berth.v1.Event.image:type_name -> berth.v1.Image
-	115, // 77: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	116, // 78: berth.v1.Event.machine:type_name -> berth.v1.Machine
-	117, // 79: berth.v1.Event.resource:type_name -> berth.v1.Resource
+	95,  // 37: berth.v1.JobStatus.health:type_name -> berth.v1.JobHealth
+	100, // 38: berth.v1.JobStatus.scaling:type_name -> berth.v1.ScalingDecision
+	103, // 39: berth.v1.JobStatus.recommendations:type_name -> berth.v1.SizeRecommendation
+	91,  // 40: berth.v1.ListAllocsRequest.wait:type_name -> google.protobuf.Duration
+	104, // 41: berth.v1.ListAllocsResponse.allocs:type_name -> berth.v1.Alloc
+	91,  // 42: berth.v1.GetAllocRequest.wait:type_name -> google.protobuf.Duration
+	91,  // 43: berth.v1.ListNodesRequest.wait:type_name -> google.protobuf.Duration
+	105, // 44: berth.v1.ListNodesResponse.nodes:type_name -> berth.v1.Node
+	91,  // 45: berth.v1.GetNodeRequest.wait:type_name -> google.protobuf.Duration
+	106, // 46: berth.v1.SetNodeEligibilityRequest.eligibility:type_name -> berth.v1.Node.Eligibility
+	107, // 47: berth.v1.SetNodeTaintsRequest.add:type_name -> berth.v1.Taint
+	91,  // 48: berth.v1.DrainNodeRequest.deadline:type_name -> google.protobuf.Duration
+	91,  // 49: berth.v1.ListEvaluationsRequest.wait:type_name -> google.protobuf.Duration
+	101, // 50: berth.v1.ListEvaluationsResponse.evaluations:type_name -> berth.v1.Evaluation
+	91,  // 51: berth.v1.GetEvaluationRequest.wait:type_name -> google.protobuf.Duration
+	91,  // 52: berth.v1.ListNamespacesRequest.wait:type_name -> google.protobuf.Duration
+	108, // 53: berth.v1.ListNamespacesResponse.namespaces:type_name -> berth.v1.Namespace
+	91,  // 54: berth.v1.GetNamespaceRequest.wait:type_name -> google.protobuf.Duration
+	109, // 55: berth.v1.NamespaceUsage.quota:type_name -> berth.v1.Quota
+	109, // 56: berth.v1.NamespaceUsage.used:type_name -> berth.v1.Quota
+	110, // 57: berth.v1.NamespaceUsage.backup:type_name -> berth.v1.BackupPolicy
+	108, // 58: berth.v1.SetNamespaceRequest.namespace:type_name -> berth.v1.Namespace
+	111, // 59: berth.v1.DeleteNamespaceResponse.remnants:type_name -> berth.v1.NamespaceRemnant
+	64,  // 60: berth.v1.GetRaftResponse.peers:type_name -> berth.v1.RaftPeer
+	64,  // 61: berth.v1.GetRaftResponse.absent:type_name -> berth.v1.RaftPeer
+	91,  // 62: berth.v1.RaftPeer.last_contact:type_name -> google.protobuf.Duration
+	112, // 63: berth.v1.SetSchedulerConfigRequest.config:type_name -> berth.v1.SchedulerConfig
+	78,  // 64: berth.v1.GetMembersResponse.members:type_name -> berth.v1.Member
+	91,  // 65: berth.v1.Health.last_contact:type_name -> google.protobuf.Duration
+	94,  // 66: berth.v1.Event.time:type_name -> google.protobuf.Timestamp
+	96,  // 67: berth.v1.Event.job:type_name -> berth.v1.Job
+	104, // 68: berth.v1.Event.alloc:type_name -> berth.v1.Alloc
+	105, // 69: berth.v1.Event.node:type_name -> berth.v1.Node
+	101, // 70: berth.v1.Event.evaluation:type_name -> berth.v1.Evaluation
+	108, // 71: berth.v1.Event.namespace_item:type_name -> berth.v1.Namespace
+	113, // 72: berth.v1.Event.reservation:type_name -> berth.v1.Reservation
+	114, // 73: berth.v1.Event.service:type_name -> berth.v1.ServiceInstance
+	102, // 74: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
+	115, // 75: berth.v1.Event.variable:type_name -> berth.v1.Variable
+	116, // 76: berth.v1.Event.image:type_name -> berth.v1.Image
+	117, // 77: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	118, // 78: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	119, // 79: berth.v1.Event.resource:type_name -> berth.v1.Resource
 	1,   // 80: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
 	5,   // 81: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
 	6,   // 82: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
@@ -7336,148 +7445,150 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	34,  // 97: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
 	36,  // 98: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
 	37,  // 99: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	118, // 100: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
+	120, // 100: berth.v1.AllocService.PowerAlloc:input_type -> berth.v1.PowerAllocRequest
 	35,  // 101: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	119, // 102: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	120, // 103: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	121, // 104: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	122, // 105: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	123, // 106: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	124, // 107: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
-	125, // 108: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
-	126, // 109: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	127, // 110: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	128, // 111: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	129, // 112: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	130, // 113: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	131, // 114: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	132, // 115: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	133, // 116: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	134, // 117: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	135, // 118: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	121, // 102: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	122, // 103: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	123, // 104: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	124, // 105: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	125, // 106: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	126, // 107: berth.v1.AllocService.Tunnel:input_type -> berth.v1.TunnelFrame
+	127, // 108: berth.v1.AllocService.SetGuestLogin:input_type -> berth.v1.SetGuestLoginRequest
+	128, // 109: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	129, // 110: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	130, // 111: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	131, // 112: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	132, // 113: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	133, // 114: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	134, // 115: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	135, // 116: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	136, // 117: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	137, // 118: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
 	40,  // 119: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
 	42,  // 120: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
 	42,  // 121: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
 	43,  // 122: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
 	46,  // 123: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	136, // 124: berth.v1.NodeService.GetTopology:input_type -> berth.v1.GetTopologyRequest
-	137, // 125: berth.v1.NodeService.SetNodePlaces:input_type -> berth.v1.SetNodePlacesRequest
-	45,  // 126: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	138, // 127: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
-	139, // 128: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
-	47,  // 129: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 130: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 131: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	140, // 132: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
-	52,  // 133: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 134: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 135: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 136: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 137: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 138: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 139: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 140: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 141: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 142: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	141, // 143: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
-	142, // 144: berth.v1.OperatorService.RevealClusterPassphrase:input_type -> berth.v1.RevealClusterPassphraseRequest
-	143, // 145: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
-	144, // 146: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
-	68,  // 147: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
-	70,  // 148: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 149: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	145, // 150: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	146, // 151: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
-	147, // 152: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
-	72,  // 153: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 154: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 155: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 156: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 157: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 158: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 159: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 160: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	94,  // 161: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 162: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 163: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 164: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	94,  // 165: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 166: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 167: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 168: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 169: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 170: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 171: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 172: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	99,  // 173: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 174: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 175: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 176: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	102, // 177: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 178: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 179: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	102, // 180: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
-	102, // 181: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	148, // 182: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	149, // 183: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	150, // 184: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	122, // 185: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	123, // 186: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	124, // 187: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
-	151, // 188: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
-	152, // 189: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	153, // 190: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	154, // 191: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	155, // 192: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	156, // 193: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	157, // 194: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	158, // 195: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	159, // 196: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	160, // 197: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	161, // 198: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 199: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	103, // 200: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	162, // 201: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 202: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	103, // 203: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	163, // 204: berth.v1.NodeService.GetTopology:output_type -> berth.v1.Topology
-	164, // 205: berth.v1.NodeService.SetNodePlaces:output_type -> berth.v1.SetNodePlacesResponse
-	103, // 206: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	165, // 207: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
-	166, // 208: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
-	48,  // 209: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 210: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	99,  // 211: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	167, // 212: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
-	53,  // 213: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	106, // 214: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 215: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	106, // 216: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 217: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 218: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 219: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 220: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 221: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 222: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	168, // 223: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
-	169, // 224: berth.v1.OperatorService.RevealClusterPassphrase:output_type -> berth.v1.RevealClusterPassphraseResponse
-	170, // 225: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
-	171, // 226: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
-	171, // 227: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
-	110, // 228: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	110, // 229: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	172, // 230: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	173, // 231: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
-	174, // 232: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
-	73,  // 233: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 234: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 235: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 236: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 237: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 238: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 239: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	160, // [160:240] is the sub-list for method output_type
-	80,  // [80:160] is the sub-list for method input_type
+	47,  // 124: berth.v1.NodeService.PlanDrain:input_type -> berth.v1.PlanDrainRequest
+	138, // 125: berth.v1.NodeService.GetTopology:input_type -> berth.v1.GetTopologyRequest
+	139, // 126: berth.v1.NodeService.SetNodePlaces:input_type -> berth.v1.SetNodePlacesRequest
+	45,  // 127: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	140, // 128: berth.v1.NodeService.ClearNodeConditions:input_type -> berth.v1.ClearNodeConditionsRequest
+	141, // 129: berth.v1.NodeService.ListCrashGroups:input_type -> berth.v1.ListCrashGroupsRequest
+	49,  // 130: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	51,  // 131: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	53,  // 132: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	142, // 133: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	54,  // 134: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	56,  // 135: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	57,  // 136: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	59,  // 137: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	60,  // 138: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	62,  // 139: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	65,  // 140: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	67,  // 141: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	69,  // 142: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	70,  // 143: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	143, // 144: berth.v1.OperatorService.BackUpCluster:input_type -> berth.v1.BackUpClusterRequest
+	144, // 145: berth.v1.OperatorService.RevealClusterPassphrase:input_type -> berth.v1.RevealClusterPassphraseRequest
+	145, // 146: berth.v1.OperatorService.ListClusterBackups:input_type -> berth.v1.ListClusterBackupsRequest
+	146, // 147: berth.v1.OperatorService.ListMissingImageFiles:input_type -> berth.v1.ListMissingImageFilesRequest
+	70,  // 148: berth.v1.OperatorService.RestoreImageFile:input_type -> berth.v1.SnapshotChunk
+	72,  // 149: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	73,  // 150: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	147, // 151: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	148, // 152: berth.v1.OperatorService.CheckUpgrade:input_type -> berth.v1.CheckUpgradeRequest
+	149, // 153: berth.v1.OperatorService.GetDiagnostics:input_type -> berth.v1.GetDiagnosticsRequest
+	74,  // 154: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	76,  // 155: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	79,  // 156: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	81,  // 157: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	83,  // 158: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	85,  // 159: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	87,  // 160: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 161: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	96,  // 162: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 163: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 164: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 165: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	96,  // 166: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 167: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 168: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 169: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 170: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 171: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 172: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 173: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	101, // 174: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 175: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 176: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 177: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	104, // 178: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 179: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 180: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	104, // 181: berth.v1.AllocService.PowerAlloc:output_type -> berth.v1.Alloc
+	104, // 182: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	150, // 183: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	151, // 184: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	152, // 185: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	124, // 186: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	125, // 187: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	126, // 188: berth.v1.AllocService.Tunnel:output_type -> berth.v1.TunnelFrame
+	153, // 189: berth.v1.AllocService.SetGuestLogin:output_type -> berth.v1.SetGuestLoginResponse
+	154, // 190: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	155, // 191: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	156, // 192: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	157, // 193: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	158, // 194: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	159, // 195: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	160, // 196: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	161, // 197: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	162, // 198: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	163, // 199: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 200: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	105, // 201: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	164, // 202: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 203: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	105, // 204: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	48,  // 205: berth.v1.NodeService.PlanDrain:output_type -> berth.v1.PlanDrainResponse
+	165, // 206: berth.v1.NodeService.GetTopology:output_type -> berth.v1.Topology
+	166, // 207: berth.v1.NodeService.SetNodePlaces:output_type -> berth.v1.SetNodePlacesResponse
+	105, // 208: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	167, // 209: berth.v1.NodeService.ClearNodeConditions:output_type -> berth.v1.ClearNodeConditionsResponse
+	168, // 210: berth.v1.NodeService.ListCrashGroups:output_type -> berth.v1.ListCrashGroupsResponse
+	50,  // 211: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	52,  // 212: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	101, // 213: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	169, // 214: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	55,  // 215: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	108, // 216: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	58,  // 217: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	108, // 218: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	61,  // 219: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	63,  // 220: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	66,  // 221: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	68,  // 222: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	70,  // 223: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	71,  // 224: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	170, // 225: berth.v1.OperatorService.BackUpCluster:output_type -> berth.v1.ClusterBackup
+	171, // 226: berth.v1.OperatorService.RevealClusterPassphrase:output_type -> berth.v1.RevealClusterPassphraseResponse
+	172, // 227: berth.v1.OperatorService.ListClusterBackups:output_type -> berth.v1.ListClusterBackupsResponse
+	173, // 228: berth.v1.OperatorService.ListMissingImageFiles:output_type -> berth.v1.ImageFiles
+	173, // 229: berth.v1.OperatorService.RestoreImageFile:output_type -> berth.v1.ImageFiles
+	112, // 230: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	112, // 231: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	174, // 232: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	175, // 233: berth.v1.OperatorService.CheckUpgrade:output_type -> berth.v1.UpgradeReport
+	176, // 234: berth.v1.OperatorService.GetDiagnostics:output_type -> berth.v1.Diagnostics
+	75,  // 235: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	77,  // 236: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	80,  // 237: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	82,  // 238: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	84,  // 239: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	86,  // 240: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	88,  // 241: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	161, // [161:242] is the sub-list for method output_type
+	80,  // [80:161] is the sub-list for method input_type
 	80,  // [80:80] is the sub-list for extension type_name
 	80,  // [80:80] is the sub-list for extension extendee
 	0,   // [0:80] is the sub-list for field type_name
@@ -7515,7 +7626,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
-	file_berth_v1_api_proto_msgTypes[85].OneofWrappers = []any{
+	file_berth_v1_api_proto_msgTypes[87].OneofWrappers = []any{
 		(*Event_Job)(nil),
 		(*Event_Alloc)(nil),
 		(*Event_Node)(nil),
@@ -7536,7 +7647,7 @@ func file_berth_v1_api_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_api_proto_rawDesc), len(file_berth_v1_api_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   88,
+			NumMessages:   90,
 			NumExtensions: 0,
 			NumServices:   7,
 		},

@@ -1727,6 +1727,7 @@ const (
 	NodeService_GetNodeUsage_FullMethodName        = "/berth.v1.NodeService/GetNodeUsage"
 	NodeService_SetNodeEligibility_FullMethodName  = "/berth.v1.NodeService/SetNodeEligibility"
 	NodeService_DrainNode_FullMethodName           = "/berth.v1.NodeService/DrainNode"
+	NodeService_PlanDrain_FullMethodName           = "/berth.v1.NodeService/PlanDrain"
 	NodeService_GetTopology_FullMethodName         = "/berth.v1.NodeService/GetTopology"
 	NodeService_SetNodePlaces_FullMethodName       = "/berth.v1.NodeService/SetNodePlaces"
 	NodeService_SetNodeTaints_FullMethodName       = "/berth.v1.NodeService/SetNodeTaints"
@@ -1751,6 +1752,8 @@ type NodeServiceClient interface {
 	SetNodeEligibility(ctx context.Context, in *SetNodeEligibilityRequest, opts ...grpc.CallOption) (*SetNodeEligibilityResponse, error)
 	// DrainNode starts or cancels a drain.
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*Node, error)
+	// PlanDrain predicts what a drain of a node could not move, and whether the other hosts would keep their failure margin.
+	PlanDrain(ctx context.Context, in *PlanDrainRequest, opts ...grpc.CallOption) (*PlanDrainResponse, error)
 	// GetTopology lists the nodes with their places in the network, their free GPUs and the jobs on them.
 	GetTopology(ctx context.Context, in *GetTopologyRequest, opts ...grpc.CallOption) (*Topology, error)
 	// SetNodePlaces sets the places of nodes in the network, all or none.
@@ -1817,6 +1820,16 @@ func (c *nodeServiceClient) DrainNode(ctx context.Context, in *DrainNodeRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Node)
 	err := c.cc.Invoke(ctx, NodeService_DrainNode_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeServiceClient) PlanDrain(ctx context.Context, in *PlanDrainRequest, opts ...grpc.CallOption) (*PlanDrainResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PlanDrainResponse)
+	err := c.cc.Invoke(ctx, NodeService_PlanDrain_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1899,6 +1912,8 @@ type NodeServiceServer interface {
 	SetNodeEligibility(context.Context, *SetNodeEligibilityRequest) (*SetNodeEligibilityResponse, error)
 	// DrainNode starts or cancels a drain.
 	DrainNode(context.Context, *DrainNodeRequest) (*Node, error)
+	// PlanDrain predicts what a drain of a node could not move, and whether the other hosts would keep their failure margin.
+	PlanDrain(context.Context, *PlanDrainRequest) (*PlanDrainResponse, error)
 	// GetTopology lists the nodes with their places in the network, their free GPUs and the jobs on them.
 	GetTopology(context.Context, *GetTopologyRequest) (*Topology, error)
 	// SetNodePlaces sets the places of nodes in the network, all or none.
@@ -1935,6 +1950,9 @@ func (UnimplementedNodeServiceServer) SetNodeEligibility(context.Context, *SetNo
 }
 func (UnimplementedNodeServiceServer) DrainNode(context.Context, *DrainNodeRequest) (*Node, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainNode not implemented")
+}
+func (UnimplementedNodeServiceServer) PlanDrain(context.Context, *PlanDrainRequest) (*PlanDrainResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PlanDrain not implemented")
 }
 func (UnimplementedNodeServiceServer) GetTopology(context.Context, *GetTopologyRequest) (*Topology, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTopology not implemented")
@@ -2061,6 +2079,24 @@ func _NodeService_DrainNode_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServiceServer).DrainNode(ctx, req.(*DrainNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _NodeService_PlanDrain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PlanDrainRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServiceServer).PlanDrain(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NodeService_PlanDrain_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServiceServer).PlanDrain(ctx, req.(*PlanDrainRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2199,6 +2235,10 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DrainNode",
 			Handler:    _NodeService_DrainNode_Handler,
+		},
+		{
+			MethodName: "PlanDrain",
+			Handler:    _NodeService_PlanDrain_Handler,
 		},
 		{
 			MethodName: "GetTopology",

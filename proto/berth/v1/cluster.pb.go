@@ -307,7 +307,9 @@ type JoinToken struct {
 	Hash       []byte                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// If set, only this node can use the token, once.
-	NodeId        string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	NodeId string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	// The first join deletes the token.
+	SingleUse     bool `protobuf:"varint,340,opt,name=single_use,json=singleUse,proto3" json:"single_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +377,13 @@ func (x *JoinToken) GetNodeId() string {
 		return x.NodeId
 	}
 	return ""
+}
+
+func (x *JoinToken) GetSingleUse() bool {
+	if x != nil {
+		return x.SingleUse
+	}
+	return false
 }
 
 // NodeCertificate describes the latest certificate of a node.
@@ -488,8 +497,10 @@ type TrustChanged struct {
 	PutConductor       *ConductorApproval `protobuf:"bytes,7,opt,name=put_conductor,json=putConductor,proto3" json:"put_conductor,omitempty"`
 	// A node ID.
 	DeleteConductor string `protobuf:"bytes,8,opt,name=delete_conductor,json=deleteConductor,proto3" json:"delete_conductor,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// ID of a join token to delete. The entry is refused if the token does not exist.
+	SpendToken    string `protobuf:"bytes,340,opt,name=spend_token,json=spendToken,proto3" json:"spend_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TrustChanged) Reset() {
@@ -574,6 +585,13 @@ func (x *TrustChanged) GetPutConductor() *ConductorApproval {
 func (x *TrustChanged) GetDeleteConductor() string {
 	if x != nil {
 		return x.DeleteConductor
+	}
+	return ""
+}
+
+func (x *TrustChanged) GetSpendToken() string {
+	if x != nil {
+		return x.SpendToken
 	}
 	return ""
 }
@@ -791,7 +809,9 @@ type CreateJoinTokenRequest struct {
 	// Default: 24 hours for agents, 1 hour for servers.
 	Ttl *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Name or ID of an existing node that must join again.
-	Node          string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// Only one agent can join with the token.
+	SingleUse     bool `protobuf:"varint,340,opt,name=single_use,json=singleUse,proto3" json:"single_use,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -845,6 +865,13 @@ func (x *CreateJoinTokenRequest) GetNode() string {
 		return x.Node
 	}
 	return ""
+}
+
+func (x *CreateJoinTokenRequest) GetSingleUse() bool {
+	if x != nil {
+		return x.SingleUse
+	}
+	return false
 }
 
 type CreateJoinTokenResponse struct {
@@ -2030,14 +2057,16 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\x0fretired_secrets\x18\x04 \x03(\fR\x0eretiredSecrets\x12%\n" +
 	"\x0estaged_secrets\x18\x05 \x03(\fR\rstagedSecrets\x12 \n" +
 	"\vestablished\x18\x06 \x01(\bR\vestablished\x123\n" +
-	"\awrapped\x18\xbe\x01 \x01(\v2\x18.berth.v1.WrappedSecretsR\awrapped\"\x99\x01\n" +
+	"\awrapped\x18\xbe\x01 \x01(\v2\x18.berth.v1.WrappedSecretsR\awrapped\"\xbf\x01\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12;\n" +
 	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x17\n" +
-	"\anode_id\x18\x05 \x01(\tR\x06nodeId\"\x8f\x02\n" +
+	"\anode_id\x18\x05 \x01(\tR\x06nodeId\x12$\n" +
+	"\n" +
+	"single_use\x18\xd4\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\tsingleUse\"\x8f\x02\n" +
 	"\x0fNodeCertificate\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1b\n" +
 	"\tnode_name\x18\x02 \x01(\tR\bnodeName\x127\n" +
@@ -2046,7 +2075,7 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"expireTime\x12\x0e\n" +
 	"\x02ca\x18\x05 \x01(\tR\x02ca\x12\x18\n" +
 	"\arevoked\x18\x06 \x01(\bR\arevoked\x12&\n" +
-	"\vunconfirmed\x18\a \x01(\bB\x04\xf0\xe0\x18\x05R\vunconfirmed\"\xd4\x03\n" +
+	"\vunconfirmed\x18\a \x01(\bB\x04\xf0\xe0\x18\x05R\vunconfirmed\"\xfc\x03\n" +
 	"\fTrustChanged\x121\n" +
 	"\tauthority\x18\x01 \x01(\v2\x13.berth.v1.AuthorityR\tauthority\x120\n" +
 	"\tput_token\x18\x02 \x01(\v2\x13.berth.v1.JoinTokenR\bputToken\x12#\n" +
@@ -2055,7 +2084,9 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\x14previous_certificate\x18\x05 \x01(\v2\x19.berth.v1.NodeCertificateR\x13previousCertificate\x12/\n" +
 	"\x13delete_certificates\x18\x06 \x03(\tR\x12deleteCertificates\x12F\n" +
 	"\rput_conductor\x18\a \x01(\v2\x1b.berth.v1.ConductorApprovalB\x04\xf0\xe0\x18\x03R\fputConductor\x12/\n" +
-	"\x10delete_conductor\x18\b \x01(\tB\x04\xf0\xe0\x18\x03R\x0fdeleteConductor\"\xbd\x01\n" +
+	"\x10delete_conductor\x18\b \x01(\tB\x04\xf0\xe0\x18\x03R\x0fdeleteConductor\x12&\n" +
+	"\vspend_token\x18\xd4\x02 \x01(\tB\x04\xf0\xe0\x18\x05R\n" +
+	"spendToken\"\xbd\x01\n" +
 	"\x11ConductorApproval\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1b\n" +
 	"\tnode_name\x18\x02 \x01(\tR\bnodeName\x12=\n" +
@@ -2071,11 +2102,13 @@ const file_berth_v1_cluster_proto_rawDesc = "" +
 	"\x11IssuedCertificate\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\fR\x05chain\x12\x14\n" +
 	"\x05roots\x18\x02 \x03(\fR\x05roots\x12+\n" +
-	"\x11authority_version\x18\x03 \x01(\x04R\x10authorityVersion\"m\n" +
+	"\x11authority_version\x18\x03 \x01(\x04R\x10authorityVersion\"\x93\x01\n" +
 	"\x16CreateJoinTokenRequest\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\\\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12$\n" +
+	"\n" +
+	"single_use\x18\xd4\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\tsingleUse\"\\\n" +
 	"\x17CreateJoinTokenResponse\x12)\n" +
 	"\x05token\x18\x01 \x01(\v2\x13.berth.v1.JoinTokenR\x05token\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\"\x17\n" +

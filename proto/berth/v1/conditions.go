@@ -25,6 +25,7 @@ const (
 	ConditionKernelOops           = "kernel-oops"
 	ConditionMachineCheck         = "machine-check"
 	ConditionMemoryPressure       = "memory-pressure"
+	ConditionMemoryShortage       = "memory-shortage"
 	ConditionOOMStorm             = "oom-storm"
 	ConditionOVNUplinkDown        = "ovn-uplink-down"
 	ConditionPIDsExhausted        = "pids-exhausted"
@@ -38,7 +39,7 @@ func BuiltinConditions() []string {
 	return []string{
 		ConditionBMCAlarm, ConditionBondDegraded, ConditionClockSkew, ConditionConntrackExhausted, ConditionCPUPressure, ConditionDescriptorsExhausted,
 		ConditionDiskPressure, ConditionFilesystemHung, ConditionFilesystemReadOnly, ConditionGPUFailed, ConditionIOPressure,
-		ConditionKernelLockup, ConditionKernelOops, ConditionMachineCheck, ConditionMemoryPressure, ConditionOOMStorm,
+		ConditionKernelLockup, ConditionKernelOops, ConditionMachineCheck, ConditionMemoryPressure, ConditionMemoryShortage, ConditionOOMStorm,
 		ConditionOVNUplinkDown, ConditionPIDsExhausted, ConditionRuntimeHung, ConditionSharedDirMissing, ConditionUplinkDown,
 	}
 }

@@ -12,6 +12,7 @@ import (
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -1599,6 +1600,447 @@ func (x *Prices) GetAddressHour() float64 {
 	return 0
 }
 
+// ReplayHistoryRequest selects a period, and a change that applies to all of it.
+type ReplayHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Default: 30 days before until, or the start of the history if that is later.
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	// Default, and at most: now.
+	Until    *timestamppb.Timestamp             `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	AddNodes []*ReplayHistoryRequest_AddedNodes `protobuf:"bytes,3,rep,name=add_nodes,json=addNodes,proto3" json:"add_nodes,omitempty"`
+	// Names or IDs of nodes. A name selects every node that had it.
+	RemoveNodes []string                              `protobuf:"bytes,4,rep,name=remove_nodes,json=removeNodes,proto3" json:"remove_nodes,omitempty"`
+	Projects    []*ReplayHistoryRequest_ProjectChange `protobuf:"bytes,5,rep,name=projects,proto3" json:"projects,omitempty"`
+	// Let any server answer from its local state.
+	Stale         bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplayHistoryRequest) Reset() {
+	*x = ReplayHistoryRequest{}
+	mi := &file_berth_v1_history_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayHistoryRequest) ProtoMessage() {}
+
+func (x *ReplayHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayHistoryRequest.ProtoReflect.Descriptor instead.
+func (*ReplayHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ReplayHistoryRequest) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *ReplayHistoryRequest) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *ReplayHistoryRequest) GetAddNodes() []*ReplayHistoryRequest_AddedNodes {
+	if x != nil {
+		return x.AddNodes
+	}
+	return nil
+}
+
+func (x *ReplayHistoryRequest) GetRemoveNodes() []string {
+	if x != nil {
+		return x.RemoveNodes
+	}
+	return nil
+}
+
+func (x *ReplayHistoryRequest) GetProjects() []*ReplayHistoryRequest_ProjectChange {
+	if x != nil {
+		return x.Projects
+	}
+	return nil
+}
+
+func (x *ReplayHistoryRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+// HistoryReplay compares a period with its simulations. Compare changed with unchanged for the effect of the change, and
+// unchanged with recorded for the error of the simulation.
+type HistoryReplay struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	// What happened.
+	Recorded *ReplayOutcome `protobuf:"bytes,3,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	// The simulation without the change.
+	Unchanged *ReplayOutcome `protobuf:"bytes,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
+	// The simulation with the change. Absent if the request has none.
+	Changed *ReplayOutcome `protobuf:"bytes,5,opt,name=changed,proto3" json:"changed,omitempty"`
+	// The difference between the mean waits of unchanged and recorded, as a fraction of the latter. Absent if the recorded mean
+	// wait is below a second.
+	WaitError *float64 `protobuf:"fixed64,6,opt,name=wait_error,json=waitError,proto3,oneof" json:"wait_error,omitempty"`
+	// The prices that the costs use. Absent if the cluster has none.
+	Prices *Prices `protobuf:"bytes,7,opt,name=prices,proto3" json:"prices,omitempty"`
+	// Human-readable notes on what the simulation lacks or approximates.
+	Warnings      []string       `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Extent        *HistoryExtent `protobuf:"bytes,9,opt,name=extent,proto3" json:"extent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryReplay) Reset() {
+	*x = HistoryReplay{}
+	mi := &file_berth_v1_history_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryReplay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryReplay) ProtoMessage() {}
+
+func (x *HistoryReplay) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryReplay.ProtoReflect.Descriptor instead.
+func (*HistoryReplay) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *HistoryReplay) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetRecorded() *ReplayOutcome {
+	if x != nil {
+		return x.Recorded
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetUnchanged() *ReplayOutcome {
+	if x != nil {
+		return x.Unchanged
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetChanged() *ReplayOutcome {
+	if x != nil {
+		return x.Changed
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetWaitError() float64 {
+	if x != nil && x.WaitError != nil {
+		return *x.WaitError
+	}
+	return 0
+}
+
+func (x *HistoryReplay) GetPrices() *Prices {
+	if x != nil {
+		return x.Prices
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *HistoryReplay) GetExtent() *HistoryExtent {
+	if x != nil {
+		return x.Extent
+	}
+	return nil
+}
+
+// ReplayOutcome describes a period, as it was or as simulated.
+type ReplayOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Total *ReplayRow             `protobuf:"bytes,1,opt,name=total,proto3" json:"total,omitempty"`
+	// The same projects in the same order in every outcome of a replay.
+	Projects      []*ReplayRow            `protobuf:"bytes,2,rep,name=projects,proto3" json:"projects,omitempty"`
+	Samples       []*ReplayOutcome_Sample `protobuf:"bytes,3,rep,name=samples,proto3" json:"samples,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplayOutcome) Reset() {
+	*x = ReplayOutcome{}
+	mi := &file_berth_v1_history_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayOutcome) ProtoMessage() {}
+
+func (x *ReplayOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayOutcome.ProtoReflect.Descriptor instead.
+func (*ReplayOutcome) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ReplayOutcome) GetTotal() *ReplayRow {
+	if x != nil {
+		return x.Total
+	}
+	return nil
+}
+
+func (x *ReplayOutcome) GetProjects() []*ReplayRow {
+	if x != nil {
+		return x.Projects
+	}
+	return nil
+}
+
+func (x *ReplayOutcome) GetSamples() []*ReplayOutcome_Sample {
+	if x != nil {
+		return x.Samples
+	}
+	return nil
+}
+
+// ReplayRow is the outcome for a project, or for all of them.
+type ReplayRow struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in UsageRow.
+	Namespace        string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	NamespaceId      string `protobuf:"bytes,2,opt,name=namespace_id,json=namespaceId,proto3" json:"namespace_id,omitempty"`
+	NamespaceDeleted bool   `protobuf:"varint,3,opt,name=namespace_deleted,json=namespaceDeleted,proto3" json:"namespace_deleted,omitempty"`
+	// The instances that joined the queue in the period or were in it at its start, by what became of them. A gang counts as
+	// one. An instance that starts again after a preemption or the loss of its node counts once.
+	Started   uint64 `protobuf:"varint,4,opt,name=started,proto3" json:"started,omitempty"`
+	Cancelled uint64 `protobuf:"varint,5,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Waiting   uint64 `protobuf:"varint,6,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// How often an instance was preempted or lost its node.
+	Interruptions uint64 `protobuf:"varint,7,opt,name=interruptions,proto3" json:"interruptions,omitempty"`
+	// The time that those instances spent in the queue within the period.
+	MeanWait *durationpb.Duration `protobuf:"bytes,8,opt,name=mean_wait,json=meanWait,proto3" json:"mean_wait,omitempty"`
+	P90Wait  *durationpb.Duration `protobuf:"bytes,9,opt,name=p90_wait,json=p90Wait,proto3" json:"p90_wait,omitempty"`
+	// Allocated resources multiplied by the time for which they were held.
+	CpuHours       float64 `protobuf:"fixed64,10,opt,name=cpu_hours,json=cpuHours,proto3" json:"cpu_hours,omitempty"`
+	MemoryGibHours float64 `protobuf:"fixed64,11,opt,name=memory_gib_hours,json=memoryGibHours,proto3" json:"memory_gib_hours,omitempty"`
+	GpuHours       float64 `protobuf:"fixed64,12,opt,name=gpu_hours,json=gpuHours,proto3" json:"gpu_hours,omitempty"`
+	// The same as fractions of the capacity of the nodes that were up. Absent if they had none.
+	CpuUtilization    *float64 `protobuf:"fixed64,13,opt,name=cpu_utilization,json=cpuUtilization,proto3,oneof" json:"cpu_utilization,omitempty"`
+	MemoryUtilization *float64 `protobuf:"fixed64,14,opt,name=memory_utilization,json=memoryUtilization,proto3,oneof" json:"memory_utilization,omitempty"`
+	GpuUtilization    *float64 `protobuf:"fixed64,15,opt,name=gpu_utilization,json=gpuUtilization,proto3,oneof" json:"gpu_utilization,omitempty"`
+	// Price of the allocated CPU, memory and GPUs. Absent if the cluster has no prices.
+	Cost          *float64 `protobuf:"fixed64,16,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplayRow) Reset() {
+	*x = ReplayRow{}
+	mi := &file_berth_v1_history_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayRow) ProtoMessage() {}
+
+func (x *ReplayRow) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayRow.ProtoReflect.Descriptor instead.
+func (*ReplayRow) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ReplayRow) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ReplayRow) GetNamespaceId() string {
+	if x != nil {
+		return x.NamespaceId
+	}
+	return ""
+}
+
+func (x *ReplayRow) GetNamespaceDeleted() bool {
+	if x != nil {
+		return x.NamespaceDeleted
+	}
+	return false
+}
+
+func (x *ReplayRow) GetStarted() uint64 {
+	if x != nil {
+		return x.Started
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetCancelled() uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetWaiting() uint64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetInterruptions() uint64 {
+	if x != nil {
+		return x.Interruptions
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetMeanWait() *durationpb.Duration {
+	if x != nil {
+		return x.MeanWait
+	}
+	return nil
+}
+
+func (x *ReplayRow) GetP90Wait() *durationpb.Duration {
+	if x != nil {
+		return x.P90Wait
+	}
+	return nil
+}
+
+func (x *ReplayRow) GetCpuHours() float64 {
+	if x != nil {
+		return x.CpuHours
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetMemoryGibHours() float64 {
+	if x != nil {
+		return x.MemoryGibHours
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetGpuHours() float64 {
+	if x != nil {
+		return x.GpuHours
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetCpuUtilization() float64 {
+	if x != nil && x.CpuUtilization != nil {
+		return *x.CpuUtilization
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetMemoryUtilization() float64 {
+	if x != nil && x.MemoryUtilization != nil {
+		return *x.MemoryUtilization
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetGpuUtilization() float64 {
+	if x != nil && x.GpuUtilization != nil {
+		return *x.GpuUtilization
+	}
+	return 0
+}
+
+func (x *ReplayRow) GetCost() float64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
+}
+
 // Gap is a period whose records this server lacks.
 type HistoryExtent_Gap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1610,7 +2052,7 @@ type HistoryExtent_Gap struct {
 
 func (x *HistoryExtent_Gap) Reset() {
 	*x = HistoryExtent_Gap{}
-	mi := &file_berth_v1_history_proto_msgTypes[15]
+	mi := &file_berth_v1_history_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +2064,7 @@ func (x *HistoryExtent_Gap) String() string {
 func (*HistoryExtent_Gap) ProtoMessage() {}
 
 func (x *HistoryExtent_Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_history_proto_msgTypes[15]
+	mi := &file_berth_v1_history_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +2110,7 @@ type FinishedAlloc_Task struct {
 
 func (x *FinishedAlloc_Task) Reset() {
 	*x = FinishedAlloc_Task{}
-	mi := &file_berth_v1_history_proto_msgTypes[16]
+	mi := &file_berth_v1_history_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +2122,7 @@ func (x *FinishedAlloc_Task) String() string {
 func (*FinishedAlloc_Task) ProtoMessage() {}
 
 func (x *FinishedAlloc_Task) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_history_proto_msgTypes[16]
+	mi := &file_berth_v1_history_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,11 +2180,208 @@ func (x *FinishedAlloc_Task) GetRestarts() uint32 {
 	return 0
 }
 
+// AddedNodes is a number of copies of a node.
+type ReplayHistoryRequest_AddedNodes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count uint32                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// Name or ID of a node that the cluster had in the period.
+	Like          string `protobuf:"bytes,2,opt,name=like,proto3" json:"like,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplayHistoryRequest_AddedNodes) Reset() {
+	*x = ReplayHistoryRequest_AddedNodes{}
+	mi := &file_berth_v1_history_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayHistoryRequest_AddedNodes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayHistoryRequest_AddedNodes) ProtoMessage() {}
+
+func (x *ReplayHistoryRequest_AddedNodes) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayHistoryRequest_AddedNodes.ProtoReflect.Descriptor instead.
+func (*ReplayHistoryRequest_AddedNodes) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{15, 0}
+}
+
+func (x *ReplayHistoryRequest_AddedNodes) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ReplayHistoryRequest_AddedNodes) GetLike() string {
+	if x != nil {
+		return x.Like
+	}
+	return ""
+}
+
+// ProjectChange replaces the settings of a project. Absent fields stay as they were.
+type ReplayHistoryRequest_ProjectChange struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The whole quota. An empty one removes it.
+	Quota *Quota `protobuf:"bytes,2,opt,name=quota,proto3" json:"quota,omitempty"`
+	// Fair-share weight, from 1 to 10000.
+	Weight        *uint32 `protobuf:"varint,3,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplayHistoryRequest_ProjectChange) Reset() {
+	*x = ReplayHistoryRequest_ProjectChange{}
+	mi := &file_berth_v1_history_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayHistoryRequest_ProjectChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayHistoryRequest_ProjectChange) ProtoMessage() {}
+
+func (x *ReplayHistoryRequest_ProjectChange) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayHistoryRequest_ProjectChange.ProtoReflect.Descriptor instead.
+func (*ReplayHistoryRequest_ProjectChange) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{15, 1}
+}
+
+func (x *ReplayHistoryRequest_ProjectChange) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ReplayHistoryRequest_ProjectChange) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *ReplayHistoryRequest_ProjectChange) GetWeight() uint32 {
+	if x != nil && x.Weight != nil {
+		return *x.Weight
+	}
+	return 0
+}
+
+// Sample describes an interval. The intervals have equal lengths, and are the same in every outcome of a replay.
+type ReplayOutcome_Sample struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The start of the interval.
+	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	// The mean number of waiting instances. A gang counts as one.
+	Waiting float64 `protobuf:"fixed64,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// The allocated fraction of the nodes' capacity.
+	CpuUtilization    float64 `protobuf:"fixed64,3,opt,name=cpu_utilization,json=cpuUtilization,proto3" json:"cpu_utilization,omitempty"`
+	MemoryUtilization float64 `protobuf:"fixed64,4,opt,name=memory_utilization,json=memoryUtilization,proto3" json:"memory_utilization,omitempty"`
+	GpuUtilization    float64 `protobuf:"fixed64,5,opt,name=gpu_utilization,json=gpuUtilization,proto3" json:"gpu_utilization,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ReplayOutcome_Sample) Reset() {
+	*x = ReplayOutcome_Sample{}
+	mi := &file_berth_v1_history_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayOutcome_Sample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayOutcome_Sample) ProtoMessage() {}
+
+func (x *ReplayOutcome_Sample) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_history_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayOutcome_Sample.ProtoReflect.Descriptor instead.
+func (*ReplayOutcome_Sample) Descriptor() ([]byte, []int) {
+	return file_berth_v1_history_proto_rawDescGZIP(), []int{17, 0}
+}
+
+func (x *ReplayOutcome_Sample) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ReplayOutcome_Sample) GetWaiting() float64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *ReplayOutcome_Sample) GetCpuUtilization() float64 {
+	if x != nil {
+		return x.CpuUtilization
+	}
+	return 0
+}
+
+func (x *ReplayOutcome_Sample) GetMemoryUtilization() float64 {
+	if x != nil {
+		return x.MemoryUtilization
+	}
+	return 0
+}
+
+func (x *ReplayOutcome_Sample) GetGpuUtilization() float64 {
+	if x != nil {
+		return x.GpuUtilization
+	}
+	return 0
+}
+
 var File_berth_v1_history_proto protoreflect.FileDescriptor
 
 const file_berth_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/history.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x12berth/v1/job.proto\x1a\x14berth/v1/slurm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"w\n" +
+	"\x16berth/v1/history.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x14berth/v1/slurm.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"w\n" +
 	"\x05Actor\x12(\n" +
 	"\x06author\x18\x01 \x01(\v2\x10.berth.v1.AuthorR\x06author\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x16\n" +
@@ -1902,12 +2541,73 @@ const file_berth_v1_history_proto_rawDesc = "" +
 	"\x0fmemory_gib_hour\x18\x03 \x01(\x01R\rmemoryGibHour\x12\x19\n" +
 	"\bgpu_hour\x18\x04 \x01(\x01R\agpuHour\x12*\n" +
 	"\x11storage_gib_month\x18\x05 \x01(\x01R\x0fstorageGibMonth\x12!\n" +
-	"\faddress_hour\x18\x06 \x01(\x01R\vaddressHour2\xb0\x03\n" +
+	"\faddress_hour\x18\x06 \x01(\x01R\vaddressHour\"\xfb\x03\n" +
+	"\x14ReplayHistoryRequest\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12F\n" +
+	"\tadd_nodes\x18\x03 \x03(\v2).berth.v1.ReplayHistoryRequest.AddedNodesR\baddNodes\x12!\n" +
+	"\fremove_nodes\x18\x04 \x03(\tR\vremoveNodes\x12H\n" +
+	"\bprojects\x18\x05 \x03(\v2,.berth.v1.ReplayHistoryRequest.ProjectChangeR\bprojects\x12\x14\n" +
+	"\x05stale\x18g \x01(\bR\x05stale\x1a6\n" +
+	"\n" +
+	"AddedNodes\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12\x12\n" +
+	"\x04like\x18\x02 \x01(\tR\x04like\x1a|\n" +
+	"\rProjectChange\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12%\n" +
+	"\x05quota\x18\x02 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\x12\x1b\n" +
+	"\x06weight\x18\x03 \x01(\rH\x00R\x06weight\x88\x01\x01B\t\n" +
+	"\a_weight\"\xbc\x03\n" +
+	"\rHistoryReplay\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x120\n" +
+	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x123\n" +
+	"\brecorded\x18\x03 \x01(\v2\x17.berth.v1.ReplayOutcomeR\brecorded\x125\n" +
+	"\tunchanged\x18\x04 \x01(\v2\x17.berth.v1.ReplayOutcomeR\tunchanged\x121\n" +
+	"\achanged\x18\x05 \x01(\v2\x17.berth.v1.ReplayOutcomeR\achanged\x12\"\n" +
+	"\n" +
+	"wait_error\x18\x06 \x01(\x01H\x00R\twaitError\x88\x01\x01\x12(\n" +
+	"\x06prices\x18\a \x01(\v2\x10.berth.v1.PricesR\x06prices\x12\x1a\n" +
+	"\bwarnings\x18\b \x03(\tR\bwarnings\x12/\n" +
+	"\x06extent\x18\t \x01(\v2\x17.berth.v1.HistoryExtentR\x06extentB\r\n" +
+	"\v_wait_error\"\xfb\x02\n" +
+	"\rReplayOutcome\x12)\n" +
+	"\x05total\x18\x01 \x01(\v2\x13.berth.v1.ReplayRowR\x05total\x12/\n" +
+	"\bprojects\x18\x02 \x03(\v2\x13.berth.v1.ReplayRowR\bprojects\x128\n" +
+	"\asamples\x18\x03 \x03(\v2\x1e.berth.v1.ReplayOutcome.SampleR\asamples\x1a\xd3\x01\n" +
+	"\x06Sample\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
+	"\awaiting\x18\x02 \x01(\x01R\awaiting\x12'\n" +
+	"\x0fcpu_utilization\x18\x03 \x01(\x01R\x0ecpuUtilization\x12-\n" +
+	"\x12memory_utilization\x18\x04 \x01(\x01R\x11memoryUtilization\x12'\n" +
+	"\x0fgpu_utilization\x18\x05 \x01(\x01R\x0egpuUtilization\"\xb4\x05\n" +
+	"\tReplayRow\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12!\n" +
+	"\fnamespace_id\x18\x02 \x01(\tR\vnamespaceId\x12+\n" +
+	"\x11namespace_deleted\x18\x03 \x01(\bR\x10namespaceDeleted\x12\x18\n" +
+	"\astarted\x18\x04 \x01(\x04R\astarted\x12\x1c\n" +
+	"\tcancelled\x18\x05 \x01(\x04R\tcancelled\x12\x18\n" +
+	"\awaiting\x18\x06 \x01(\x04R\awaiting\x12$\n" +
+	"\rinterruptions\x18\a \x01(\x04R\rinterruptions\x126\n" +
+	"\tmean_wait\x18\b \x01(\v2\x19.google.protobuf.DurationR\bmeanWait\x124\n" +
+	"\bp90_wait\x18\t \x01(\v2\x19.google.protobuf.DurationR\ap90Wait\x12\x1b\n" +
+	"\tcpu_hours\x18\n" +
+	" \x01(\x01R\bcpuHours\x12(\n" +
+	"\x10memory_gib_hours\x18\v \x01(\x01R\x0ememoryGibHours\x12\x1b\n" +
+	"\tgpu_hours\x18\f \x01(\x01R\bgpuHours\x12,\n" +
+	"\x0fcpu_utilization\x18\r \x01(\x01H\x00R\x0ecpuUtilization\x88\x01\x01\x122\n" +
+	"\x12memory_utilization\x18\x0e \x01(\x01H\x01R\x11memoryUtilization\x88\x01\x01\x12,\n" +
+	"\x0fgpu_utilization\x18\x0f \x01(\x01H\x02R\x0egpuUtilization\x88\x01\x01\x12\x17\n" +
+	"\x04cost\x18\x10 \x01(\x01H\x03R\x04cost\x88\x01\x01B\x12\n" +
+	"\x10_cpu_utilizationB\x15\n" +
+	"\x13_memory_utilizationB\x12\n" +
+	"\x10_gpu_utilizationB\a\n" +
+	"\x05_cost2\x99\x04\n" +
 	"\x0eHistoryService\x12_\n" +
 	"\vListHistory\x12\x1c.berth.v1.ListHistoryRequest\x1a\x1d.berth.v1.ListHistoryResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/history\x12s\n" +
 	"\x10ListFinishedJobs\x12!.berth.v1.ListFinishedJobsRequest\x1a\".berth.v1.ListFinishedJobsResponse\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/history/jobs\x12g\n" +
 	"\x0eGetFinishedJob\x12\x1f.berth.v1.GetFinishedJobRequest\x1a\x15.berth.v1.FinishedJob\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/history/jobs/{id}\x12_\n" +
-	"\x0eGetUsageReport\x12\x1f.berth.v1.GetUsageReportRequest\x1a\x19.berth.v1.UsageAccounting\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/usageB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x0eGetUsageReport\x12\x1f.berth.v1.GetUsageReportRequest\x1a\x19.berth.v1.UsageAccounting\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/usage\x12g\n" +
+	"\rReplayHistory\x12\x1e.berth.v1.ReplayHistoryRequest\x1a\x17.berth.v1.HistoryReplay\"\x1d\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/history/replayB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_history_proto_rawDescOnce sync.Once
@@ -1921,79 +2621,108 @@ func file_berth_v1_history_proto_rawDescGZIP() []byte {
 	return file_berth_v1_history_proto_rawDescData
 }
 
-var file_berth_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_berth_v1_history_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_berth_v1_history_proto_goTypes = []any{
-	(*Actor)(nil),                    // 0: berth.v1.Actor
-	(*HistoryEvent)(nil),             // 1: berth.v1.HistoryEvent
-	(*HistoryExtent)(nil),            // 2: berth.v1.HistoryExtent
-	(*ListHistoryRequest)(nil),       // 3: berth.v1.ListHistoryRequest
-	(*ListHistoryResponse)(nil),      // 4: berth.v1.ListHistoryResponse
-	(*FinishedJob)(nil),              // 5: berth.v1.FinishedJob
-	(*FinishedAlloc)(nil),            // 6: berth.v1.FinishedAlloc
-	(*TaskOutput)(nil),               // 7: berth.v1.TaskOutput
-	(*ListFinishedJobsRequest)(nil),  // 8: berth.v1.ListFinishedJobsRequest
-	(*ListFinishedJobsResponse)(nil), // 9: berth.v1.ListFinishedJobsResponse
-	(*GetFinishedJobRequest)(nil),    // 10: berth.v1.GetFinishedJobRequest
-	(*GetUsageReportRequest)(nil),    // 11: berth.v1.GetUsageReportRequest
-	(*UsageAccounting)(nil),          // 12: berth.v1.UsageAccounting
-	(*UsageRow)(nil),                 // 13: berth.v1.UsageRow
-	(*Prices)(nil),                   // 14: berth.v1.Prices
-	(*HistoryExtent_Gap)(nil),        // 15: berth.v1.HistoryExtent.Gap
-	(*FinishedAlloc_Task)(nil),       // 16: berth.v1.FinishedAlloc.Task
-	(*Author)(nil),                   // 17: berth.v1.Author
-	(*timestamppb.Timestamp)(nil),    // 18: google.protobuf.Timestamp
-	(Job_Type)(0),                    // 19: berth.v1.Job.Type
-	(*Job)(nil),                      // 20: berth.v1.Job
-	(*SlurmJobStatus)(nil),           // 21: berth.v1.SlurmJobStatus
+	(*Actor)(nil),                              // 0: berth.v1.Actor
+	(*HistoryEvent)(nil),                       // 1: berth.v1.HistoryEvent
+	(*HistoryExtent)(nil),                      // 2: berth.v1.HistoryExtent
+	(*ListHistoryRequest)(nil),                 // 3: berth.v1.ListHistoryRequest
+	(*ListHistoryResponse)(nil),                // 4: berth.v1.ListHistoryResponse
+	(*FinishedJob)(nil),                        // 5: berth.v1.FinishedJob
+	(*FinishedAlloc)(nil),                      // 6: berth.v1.FinishedAlloc
+	(*TaskOutput)(nil),                         // 7: berth.v1.TaskOutput
+	(*ListFinishedJobsRequest)(nil),            // 8: berth.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil),           // 9: berth.v1.ListFinishedJobsResponse
+	(*GetFinishedJobRequest)(nil),              // 10: berth.v1.GetFinishedJobRequest
+	(*GetUsageReportRequest)(nil),              // 11: berth.v1.GetUsageReportRequest
+	(*UsageAccounting)(nil),                    // 12: berth.v1.UsageAccounting
+	(*UsageRow)(nil),                           // 13: berth.v1.UsageRow
+	(*Prices)(nil),                             // 14: berth.v1.Prices
+	(*ReplayHistoryRequest)(nil),               // 15: berth.v1.ReplayHistoryRequest
+	(*HistoryReplay)(nil),                      // 16: berth.v1.HistoryReplay
+	(*ReplayOutcome)(nil),                      // 17: berth.v1.ReplayOutcome
+	(*ReplayRow)(nil),                          // 18: berth.v1.ReplayRow
+	(*HistoryExtent_Gap)(nil),                  // 19: berth.v1.HistoryExtent.Gap
+	(*FinishedAlloc_Task)(nil),                 // 20: berth.v1.FinishedAlloc.Task
+	(*ReplayHistoryRequest_AddedNodes)(nil),    // 21: berth.v1.ReplayHistoryRequest.AddedNodes
+	(*ReplayHistoryRequest_ProjectChange)(nil), // 22: berth.v1.ReplayHistoryRequest.ProjectChange
+	(*ReplayOutcome_Sample)(nil),               // 23: berth.v1.ReplayOutcome.Sample
+	(*Author)(nil),                             // 24: berth.v1.Author
+	(*timestamppb.Timestamp)(nil),              // 25: google.protobuf.Timestamp
+	(Job_Type)(0),                              // 26: berth.v1.Job.Type
+	(*Job)(nil),                                // 27: berth.v1.Job
+	(*SlurmJobStatus)(nil),                     // 28: berth.v1.SlurmJobStatus
+	(*durationpb.Duration)(nil),                // 29: google.protobuf.Duration
+	(*Quota)(nil),                              // 30: berth.v1.Quota
 }
 var file_berth_v1_history_proto_depIdxs = []int32{
-	17, // 0: berth.v1.Actor.author:type_name -> berth.v1.Author
-	18, // 1: berth.v1.HistoryEvent.time:type_name -> google.protobuf.Timestamp
+	24, // 0: berth.v1.Actor.author:type_name -> berth.v1.Author
+	25, // 1: berth.v1.HistoryEvent.time:type_name -> google.protobuf.Timestamp
 	0,  // 2: berth.v1.HistoryEvent.actor:type_name -> berth.v1.Actor
-	18, // 3: berth.v1.HistoryExtent.start:type_name -> google.protobuf.Timestamp
-	15, // 4: berth.v1.HistoryExtent.gaps:type_name -> berth.v1.HistoryExtent.Gap
-	18, // 5: berth.v1.ListHistoryRequest.since:type_name -> google.protobuf.Timestamp
-	18, // 6: berth.v1.ListHistoryRequest.until:type_name -> google.protobuf.Timestamp
+	25, // 3: berth.v1.HistoryExtent.start:type_name -> google.protobuf.Timestamp
+	19, // 4: berth.v1.HistoryExtent.gaps:type_name -> berth.v1.HistoryExtent.Gap
+	25, // 5: berth.v1.ListHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	25, // 6: berth.v1.ListHistoryRequest.until:type_name -> google.protobuf.Timestamp
 	1,  // 7: berth.v1.ListHistoryResponse.events:type_name -> berth.v1.HistoryEvent
 	2,  // 8: berth.v1.ListHistoryResponse.extent:type_name -> berth.v1.HistoryExtent
-	19, // 9: berth.v1.FinishedJob.type:type_name -> berth.v1.Job.Type
-	17, // 10: berth.v1.FinishedJob.user:type_name -> berth.v1.Author
-	18, // 11: berth.v1.FinishedJob.submit_time:type_name -> google.protobuf.Timestamp
-	18, // 12: berth.v1.FinishedJob.start_time:type_name -> google.protobuf.Timestamp
-	18, // 13: berth.v1.FinishedJob.finish_time:type_name -> google.protobuf.Timestamp
+	26, // 9: berth.v1.FinishedJob.type:type_name -> berth.v1.Job.Type
+	24, // 10: berth.v1.FinishedJob.user:type_name -> berth.v1.Author
+	25, // 11: berth.v1.FinishedJob.submit_time:type_name -> google.protobuf.Timestamp
+	25, // 12: berth.v1.FinishedJob.start_time:type_name -> google.protobuf.Timestamp
+	25, // 13: berth.v1.FinishedJob.finish_time:type_name -> google.protobuf.Timestamp
 	6,  // 14: berth.v1.FinishedJob.last:type_name -> berth.v1.FinishedAlloc
-	20, // 15: berth.v1.FinishedJob.spec:type_name -> berth.v1.Job
+	27, // 15: berth.v1.FinishedJob.spec:type_name -> berth.v1.Job
 	7,  // 16: berth.v1.FinishedJob.output:type_name -> berth.v1.TaskOutput
-	21, // 17: berth.v1.FinishedJob.slurm:type_name -> berth.v1.SlurmJobStatus
-	16, // 18: berth.v1.FinishedAlloc.tasks:type_name -> berth.v1.FinishedAlloc.Task
-	18, // 19: berth.v1.ListFinishedJobsRequest.since:type_name -> google.protobuf.Timestamp
-	18, // 20: berth.v1.ListFinishedJobsRequest.until:type_name -> google.protobuf.Timestamp
+	28, // 17: berth.v1.FinishedJob.slurm:type_name -> berth.v1.SlurmJobStatus
+	20, // 18: berth.v1.FinishedAlloc.tasks:type_name -> berth.v1.FinishedAlloc.Task
+	25, // 19: berth.v1.ListFinishedJobsRequest.since:type_name -> google.protobuf.Timestamp
+	25, // 20: berth.v1.ListFinishedJobsRequest.until:type_name -> google.protobuf.Timestamp
 	5,  // 21: berth.v1.ListFinishedJobsResponse.jobs:type_name -> berth.v1.FinishedJob
 	2,  // 22: berth.v1.ListFinishedJobsResponse.extent:type_name -> berth.v1.HistoryExtent
-	18, // 23: berth.v1.GetUsageReportRequest.since:type_name -> google.protobuf.Timestamp
-	18, // 24: berth.v1.GetUsageReportRequest.until:type_name -> google.protobuf.Timestamp
-	18, // 25: berth.v1.UsageAccounting.since:type_name -> google.protobuf.Timestamp
-	18, // 26: berth.v1.UsageAccounting.until:type_name -> google.protobuf.Timestamp
+	25, // 23: berth.v1.GetUsageReportRequest.since:type_name -> google.protobuf.Timestamp
+	25, // 24: berth.v1.GetUsageReportRequest.until:type_name -> google.protobuf.Timestamp
+	25, // 25: berth.v1.UsageAccounting.since:type_name -> google.protobuf.Timestamp
+	25, // 26: berth.v1.UsageAccounting.until:type_name -> google.protobuf.Timestamp
 	13, // 27: berth.v1.UsageAccounting.rows:type_name -> berth.v1.UsageRow
 	13, // 28: berth.v1.UsageAccounting.total:type_name -> berth.v1.UsageRow
 	14, // 29: berth.v1.UsageAccounting.prices:type_name -> berth.v1.Prices
 	2,  // 30: berth.v1.UsageAccounting.extent:type_name -> berth.v1.HistoryExtent
-	17, // 31: berth.v1.UsageRow.user:type_name -> berth.v1.Author
-	18, // 32: berth.v1.HistoryExtent.Gap.from:type_name -> google.protobuf.Timestamp
-	18, // 33: berth.v1.HistoryExtent.Gap.to:type_name -> google.protobuf.Timestamp
-	3,  // 34: berth.v1.HistoryService.ListHistory:input_type -> berth.v1.ListHistoryRequest
-	8,  // 35: berth.v1.HistoryService.ListFinishedJobs:input_type -> berth.v1.ListFinishedJobsRequest
-	10, // 36: berth.v1.HistoryService.GetFinishedJob:input_type -> berth.v1.GetFinishedJobRequest
-	11, // 37: berth.v1.HistoryService.GetUsageReport:input_type -> berth.v1.GetUsageReportRequest
-	4,  // 38: berth.v1.HistoryService.ListHistory:output_type -> berth.v1.ListHistoryResponse
-	9,  // 39: berth.v1.HistoryService.ListFinishedJobs:output_type -> berth.v1.ListFinishedJobsResponse
-	5,  // 40: berth.v1.HistoryService.GetFinishedJob:output_type -> berth.v1.FinishedJob
-	12, // 41: berth.v1.HistoryService.GetUsageReport:output_type -> berth.v1.UsageAccounting
-	38, // [38:42] is the sub-list for method output_type
-	34, // [34:38] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	24, // 31: berth.v1.UsageRow.user:type_name -> berth.v1.Author
+	25, // 32: berth.v1.ReplayHistoryRequest.since:type_name -> google.protobuf.Timestamp
+	25, // 33: berth.v1.ReplayHistoryRequest.until:type_name -> google.protobuf.Timestamp
+	21, // 34: berth.v1.ReplayHistoryRequest.add_nodes:type_name -> berth.v1.ReplayHistoryRequest.AddedNodes
+	22, // 35: berth.v1.ReplayHistoryRequest.projects:type_name -> berth.v1.ReplayHistoryRequest.ProjectChange
+	25, // 36: berth.v1.HistoryReplay.since:type_name -> google.protobuf.Timestamp
+	25, // 37: berth.v1.HistoryReplay.until:type_name -> google.protobuf.Timestamp
+	17, // 38: berth.v1.HistoryReplay.recorded:type_name -> berth.v1.ReplayOutcome
+	17, // 39: berth.v1.HistoryReplay.unchanged:type_name -> berth.v1.ReplayOutcome
+	17, // 40: berth.v1.HistoryReplay.changed:type_name -> berth.v1.ReplayOutcome
+	14, // 41: berth.v1.HistoryReplay.prices:type_name -> berth.v1.Prices
+	2,  // 42: berth.v1.HistoryReplay.extent:type_name -> berth.v1.HistoryExtent
+	18, // 43: berth.v1.ReplayOutcome.total:type_name -> berth.v1.ReplayRow
+	18, // 44: berth.v1.ReplayOutcome.projects:type_name -> berth.v1.ReplayRow
+	23, // 45: berth.v1.ReplayOutcome.samples:type_name -> berth.v1.ReplayOutcome.Sample
+	29, // 46: berth.v1.ReplayRow.mean_wait:type_name -> google.protobuf.Duration
+	29, // 47: berth.v1.ReplayRow.p90_wait:type_name -> google.protobuf.Duration
+	25, // 48: berth.v1.HistoryExtent.Gap.from:type_name -> google.protobuf.Timestamp
+	25, // 49: berth.v1.HistoryExtent.Gap.to:type_name -> google.protobuf.Timestamp
+	30, // 50: berth.v1.ReplayHistoryRequest.ProjectChange.quota:type_name -> berth.v1.Quota
+	25, // 51: berth.v1.ReplayOutcome.Sample.time:type_name -> google.protobuf.Timestamp
+	3,  // 52: berth.v1.HistoryService.ListHistory:input_type -> berth.v1.ListHistoryRequest
+	8,  // 53: berth.v1.HistoryService.ListFinishedJobs:input_type -> berth.v1.ListFinishedJobsRequest
+	10, // 54: berth.v1.HistoryService.GetFinishedJob:input_type -> berth.v1.GetFinishedJobRequest
+	11, // 55: berth.v1.HistoryService.GetUsageReport:input_type -> berth.v1.GetUsageReportRequest
+	15, // 56: berth.v1.HistoryService.ReplayHistory:input_type -> berth.v1.ReplayHistoryRequest
+	4,  // 57: berth.v1.HistoryService.ListHistory:output_type -> berth.v1.ListHistoryResponse
+	9,  // 58: berth.v1.HistoryService.ListFinishedJobs:output_type -> berth.v1.ListFinishedJobsResponse
+	5,  // 59: berth.v1.HistoryService.GetFinishedJob:output_type -> berth.v1.FinishedJob
+	12, // 60: berth.v1.HistoryService.GetUsageReport:output_type -> berth.v1.UsageAccounting
+	16, // 61: berth.v1.HistoryService.ReplayHistory:output_type -> berth.v1.HistoryReplay
+	57, // [57:62] is the sub-list for method output_type
+	52, // [52:57] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_history_proto_init() }
@@ -2003,16 +2732,20 @@ func file_berth_v1_history_proto_init() {
 	}
 	file_berth_v1_author_proto_init()
 	file_berth_v1_job_proto_init()
+	file_berth_v1_namespace_proto_init()
 	file_berth_v1_slurm_proto_init()
 	file_berth_v1_history_proto_msgTypes[13].OneofWrappers = []any{}
 	file_berth_v1_history_proto_msgTypes[16].OneofWrappers = []any{}
+	file_berth_v1_history_proto_msgTypes[18].OneofWrappers = []any{}
+	file_berth_v1_history_proto_msgTypes[20].OneofWrappers = []any{}
+	file_berth_v1_history_proto_msgTypes[22].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_history_proto_rawDesc), len(file_berth_v1_history_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

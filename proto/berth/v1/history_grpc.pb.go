@@ -25,6 +25,7 @@ const (
 	HistoryService_ListFinishedJobs_FullMethodName = "/berth.v1.HistoryService/ListFinishedJobs"
 	HistoryService_GetFinishedJob_FullMethodName   = "/berth.v1.HistoryService/GetFinishedJob"
 	HistoryService_GetUsageReport_FullMethodName   = "/berth.v1.HistoryService/GetUsageReport"
+	HistoryService_ReplayHistory_FullMethodName    = "/berth.v1.HistoryService/ReplayHistory"
 )
 
 // HistoryServiceClient is the client API for HistoryService service.
@@ -41,6 +42,8 @@ type HistoryServiceClient interface {
 	GetFinishedJob(ctx context.Context, in *GetFinishedJobRequest, opts ...grpc.CallOption) (*FinishedJob, error)
 	// GetUsageReport returns the allocated and used resources of a period, and their cost.
 	GetUsageReport(ctx context.Context, in *GetUsageReportRequest, opts ...grpc.CallOption) (*UsageAccounting, error)
+	// ReplayHistory simulates a past period as it was and with a change. It does not modify the cluster.
+	ReplayHistory(ctx context.Context, in *ReplayHistoryRequest, opts ...grpc.CallOption) (*HistoryReplay, error)
 }
 
 type historyServiceClient struct {
@@ -91,6 +94,16 @@ func (c *historyServiceClient) GetUsageReport(ctx context.Context, in *GetUsageR
 	return out, nil
 }
 
+func (c *historyServiceClient) ReplayHistory(ctx context.Context, in *ReplayHistoryRequest, opts ...grpc.CallOption) (*HistoryReplay, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HistoryReplay)
+	err := c.cc.Invoke(ctx, HistoryService_ReplayHistory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // HistoryServiceServer is the server API for HistoryService service.
 // All implementations must embed UnimplementedHistoryServiceServer
 // for forward compatibility.
@@ -105,6 +118,8 @@ type HistoryServiceServer interface {
 	GetFinishedJob(context.Context, *GetFinishedJobRequest) (*FinishedJob, error)
 	// GetUsageReport returns the allocated and used resources of a period, and their cost.
 	GetUsageReport(context.Context, *GetUsageReportRequest) (*UsageAccounting, error)
+	// ReplayHistory simulates a past period as it was and with a change. It does not modify the cluster.
+	ReplayHistory(context.Context, *ReplayHistoryRequest) (*HistoryReplay, error)
 	mustEmbedUnimplementedHistoryServiceServer()
 }
 
@@ -126,6 +141,9 @@ func (UnimplementedHistoryServiceServer) GetFinishedJob(context.Context, *GetFin
 }
 func (UnimplementedHistoryServiceServer) GetUsageReport(context.Context, *GetUsageReportRequest) (*UsageAccounting, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetUsageReport not implemented")
+}
+func (UnimplementedHistoryServiceServer) ReplayHistory(context.Context, *ReplayHistoryRequest) (*HistoryReplay, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReplayHistory not implemented")
 }
 func (UnimplementedHistoryServiceServer) mustEmbedUnimplementedHistoryServiceServer() {}
 func (UnimplementedHistoryServiceServer) testEmbeddedByValue()                        {}
@@ -220,6 +238,24 @@ func _HistoryService_GetUsageReport_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HistoryService_ReplayHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReplayHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).ReplayHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_ReplayHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).ReplayHistory(ctx, req.(*ReplayHistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // HistoryService_ServiceDesc is the grpc.ServiceDesc for HistoryService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -242,6 +278,10 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetUsageReport",
 			Handler:    _HistoryService_GetUsageReport_Handler,
+		},
+		{
+			MethodName: "ReplayHistory",
+			Handler:    _HistoryService_ReplayHistory_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -1833,6 +1833,8 @@ type Group struct {
 	Backup *BackupPolicy `protobuf:"bytes,90,opt,name=backup,proto3" json:"backup,omitempty"`
 	// Number of standby instances that the autoscaler has chosen. Absent: scaling.standby.
 	StandbyCount *uint32 `protobuf:"varint,91,opt,name=standby_count,json=standbyCount,proto3,oneof" json:"standby_count,omitempty"`
+	// The time share that the group takes part in.
+	TimeShare *TimeShareMembership `protobuf:"bytes,360,opt,name=time_share,json=timeShare,proto3" json:"time_share,omitempty"`
 	// Maximum number of instances of a batch group that run at a time. 0: no limit.
 	MaxParallel uint32 `protobuf:"varint,73,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
 	// Run a batch group on CPU and memory that other work does not use. It reserves neither, runs at idle
@@ -2100,6 +2102,13 @@ func (x *Group) GetStandbyCount() uint32 {
 		return *x.StandbyCount
 	}
 	return 0
+}
+
+func (x *Group) GetTimeShare() *TimeShareMembership {
+	if x != nil {
+		return x.TimeShare
+	}
+	return nil
 }
 
 func (x *Group) GetMaxParallel() uint32 {
@@ -3905,7 +3914,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf9\x19\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x19berth/v1/constraint.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x1aberth/v1/interactive.proto\x1a\x13berth/v1/mesh.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x14berth/v1/power.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/scaling.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/slurm.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x19berth/v1/time_share.proto\x1a\x18berth/v1/unix_user.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf9\x19\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -4128,7 +4137,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x10\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe2\x10\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -4184,7 +4193,10 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"checkpoint\x124\n" +
 	"\x06backup\x18Z \x01(\v2\x16.berth.v1.BackupPolicyB\x04\xf0\xe0\x18\x03R\x06backup\x124\n" +
 	"\rstandby_count\x18[ \x01(\rB\n" +
-	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03H\x01R\fstandbyCount\x88\x01\x01\x12/\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x03H\x01R\fstandbyCount\x88\x01\x01\x12I\n" +
+	"\n" +
+	"time_share\x18\xe8\x02 \x01(\v2\x1d.berth.v1.TimeShareMembershipB\n" +
+	"\xea\xe0\x18\x02(\x01\xf0\xe0\x18\x05R\ttimeShare\x12/\n" +
 	"\fmax_parallel\x18I \x01(\rB\f\xea\xe0\x18\x04H\xc0\x84=\xf0\xe0\x18\x03R\vmaxParallel\x12&\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\bB\x04\xf0\xe0\x18\x03R\n" +
 	"bestEffort\x12)\n" +
@@ -4467,11 +4479,12 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*TopologyPolicy)(nil),        // 59: berth.v1.TopologyPolicy
 	(*Service)(nil),               // 60: berth.v1.Service
 	(*BackupPolicy)(nil),          // 61: berth.v1.BackupPolicy
-	(*Mesh)(nil),                  // 62: berth.v1.Mesh
-	(*PowerPolicy)(nil),           // 63: berth.v1.PowerPolicy
-	(*VolumeSpec)(nil),            // 64: berth.v1.VolumeSpec
-	(*structpb.Struct)(nil),       // 65: google.protobuf.Struct
-	(*Resources)(nil),             // 66: berth.v1.Resources
+	(*TimeShareMembership)(nil),   // 62: berth.v1.TimeShareMembership
+	(*Mesh)(nil),                  // 63: berth.v1.Mesh
+	(*PowerPolicy)(nil),           // 64: berth.v1.PowerPolicy
+	(*VolumeSpec)(nil),            // 65: berth.v1.VolumeSpec
+	(*structpb.Struct)(nil),       // 66: google.protobuf.Struct
+	(*Resources)(nil),             // 67: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,   // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
@@ -4543,48 +4556,49 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	16,  // 66: berth.v1.Group.group_dependencies:type_name -> berth.v1.GroupDependency
 	5,   // 67: berth.v1.Group.checkpoint:type_name -> berth.v1.Checkpoint
 	61,  // 68: berth.v1.Group.backup:type_name -> berth.v1.BackupPolicy
-	62,  // 69: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
-	63,  // 70: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
-	54,  // 71: berth.v1.Group.locality:type_name -> berth.v1.Locality
-	64,  // 72: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
-	65,  // 73: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	38,  // 74: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	66,  // 75: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	43,  // 76: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	47,  // 77: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	26,  // 78: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	33,  // 79: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	39,  // 80: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	23,  // 81: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	47,  // 82: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	24,  // 83: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	25,  // 84: berth.v1.Task.templates:type_name -> berth.v1.Template
-	18,  // 85: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	22,  // 86: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	21,  // 87: berth.v1.Task.injected:type_name -> berth.v1.Injection
-	47,  // 88: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
-	47,  // 89: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	40,  // 90: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	41,  // 91: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	47,  // 92: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	47,  // 93: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	47,  // 94: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	47,  // 95: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	47,  // 96: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	47,  // 97: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	47,  // 98: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	47,  // 99: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	47,  // 100: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	47,  // 101: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	32,  // 102: berth.v1.Network.ports:type_name -> berth.v1.Port
-	31,  // 103: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	42,  // 104: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	30,  // 105: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
-	106, // [106:106] is the sub-list for method output_type
-	106, // [106:106] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	62,  // 69: berth.v1.Group.time_share:type_name -> berth.v1.TimeShareMembership
+	63,  // 70: berth.v1.Group.mesh:type_name -> berth.v1.Mesh
+	64,  // 71: berth.v1.Group.power:type_name -> berth.v1.PowerPolicy
+	54,  // 72: berth.v1.Group.locality:type_name -> berth.v1.Locality
+	65,  // 73: berth.v1.VolumeRequest.per_instance:type_name -> berth.v1.VolumeSpec
+	66,  // 74: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	38,  // 75: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	67,  // 76: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	43,  // 77: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	47,  // 78: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	26,  // 79: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	33,  // 80: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	39,  // 81: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	23,  // 82: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	47,  // 83: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	24,  // 84: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	25,  // 85: berth.v1.Task.templates:type_name -> berth.v1.Template
+	18,  // 86: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	22,  // 87: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	21,  // 88: berth.v1.Task.injected:type_name -> berth.v1.Injection
+	47,  // 89: berth.v1.Injection.min_healthy_time:type_name -> google.protobuf.Duration
+	47,  // 90: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	40,  // 91: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	41,  // 92: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	47,  // 93: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	47,  // 94: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	47,  // 95: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 96: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 97: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 98: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	47,  // 99: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	47,  // 100: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	47,  // 101: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	47,  // 102: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	32,  // 103: berth.v1.Network.ports:type_name -> berth.v1.Port
+	31,  // 104: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	42,  // 105: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	30,  // 106: berth.v1.Network.attachments:type_name -> berth.v1.NetworkAttach
+	107, // [107:107] is the sub-list for method output_type
+	107, // [107:107] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -4605,6 +4619,7 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_slurm_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
+	file_berth_v1_time_share_proto_init()
 	file_berth_v1_unix_user_proto_init()
 	file_berth_v1_job_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[5].OneofWrappers = []any{}

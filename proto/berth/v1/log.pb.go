@@ -130,6 +130,7 @@ type LogEntry struct {
 	//	*LogEntry_HistoryNote
 	//	*LogEntry_JobIdleChanged
 	//	*LogEntry_NodePlacesSet
+	//	*LogEntry_TimeShareChanged
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -589,6 +590,15 @@ func (x *LogEntry) GetNodePlacesSet() *NodePlacesSet {
 	return nil
 }
 
+func (x *LogEntry) GetTimeShareChanged() *TimeShareChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_TimeShareChanged); ok {
+			return x.TimeShareChanged
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -771,6 +781,10 @@ type LogEntry_NodePlacesSet struct {
 	NodePlacesSet *NodePlacesSet `protobuf:"bytes,600,opt,name=node_places_set,json=nodePlacesSet,proto3,oneof"`
 }
 
+type LogEntry_TimeShareChanged struct {
+	TimeShareChanged *TimeShareChanged `protobuf:"bytes,360,opt,name=time_share_changed,json=timeShareChanged,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -858,6 +872,8 @@ func (*LogEntry_HistoryNote) isLogEntry_Fact() {}
 func (*LogEntry_JobIdleChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_NodePlacesSet) isLogEntry_Fact() {}
+
+func (*LogEntry_TimeShareChanged) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. Later ones are ignored.
 type ClusterCreated struct {
@@ -3200,7 +3216,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x16berth/v1/history.proto\x1a\x1bberth/v1/history_peer.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd0\x19\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x15berth/v1/author.proto\x1a\x16berth/v1/cluster.proto\x1a\x18berth/v1/condition.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x16berth/v1/history.proto\x1a\x1bberth/v1/history_peer.proto\x1a\x17berth/v1/idle_gpu.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x13berth/v1/node.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x13berth/v1/port.proto\x1a\x16berth/v1/project.proto\x1a\x17berth/v1/registry.proto\x1a\x17berth/v1/resource.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x19berth/v1/time_share.proto\x1a\x13berth/v1/user.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa3\x1a\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12+\n" +
@@ -3251,7 +3267,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x0fproject_created\x18\xac\x01 \x01(\v2\x18.berth.v1.ProjectCreatedB\x04\xf0\xe0\x18\x05H\x00R\x0eprojectCreated\x12@\n" +
 	"\fhistory_note\x18H \x01(\v2\x15.berth.v1.HistoryNoteB\x04\xf0\xe0\x18\x04H\x00R\vhistoryNote\x12K\n" +
 	"\x10job_idle_changed\x18\xb2\x01 \x01(\v2\x18.berth.v1.JobIdleChangedB\x04\xf0\xe0\x18\x04H\x00R\x0ejobIdleChanged\x12H\n" +
-	"\x0fnode_places_set\x18\xd8\x04 \x01(\v2\x17.berth.v1.NodePlacesSetB\x04\xf0\xe0\x18\x05H\x00R\rnodePlacesSetB\x06\n" +
+	"\x0fnode_places_set\x18\xd8\x04 \x01(\v2\x17.berth.v1.NodePlacesSetB\x04\xf0\xe0\x18\x05H\x00R\rnodePlacesSet\x12Q\n" +
+	"\x12time_share_changed\x18\xe8\x02 \x01(\v2\x1a.berth.v1.TimeShareChangedB\x04\xf0\xe0\x18\x05H\x00R\x10timeShareChangedB\x06\n" +
 	"\x04fact\"\x87\x01\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -3516,42 +3533,43 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*ProjectChanged)(nil),          // 50: berth.v1.ProjectChanged
 	(*HistoryNote)(nil),             // 51: berth.v1.HistoryNote
 	(*NodePlacesSet)(nil),           // 52: berth.v1.NodePlacesSet
-	(*UserRecord)(nil),              // 53: berth.v1.UserRecord
-	(*Token)(nil),                   // 54: berth.v1.Token
-	(*Job)(nil),                     // 55: berth.v1.Job
-	(*Evaluation)(nil),              // 56: berth.v1.Evaluation
-	(*ScalingEvent)(nil),            // 57: berth.v1.ScalingEvent
-	(DeploymentAction)(0),           // 58: berth.v1.DeploymentAction
-	(Alloc_Health)(0),               // 59: berth.v1.Alloc.Health
-	(*Author)(nil),                  // 60: berth.v1.Author
-	(*IdleGPUs)(nil),                // 61: berth.v1.IdleGPUs
-	(*Node)(nil),                    // 62: berth.v1.Node
-	(Node_Status)(0),                // 63: berth.v1.Node.Status
-	(Node_Eligibility)(0),           // 64: berth.v1.Node.Eligibility
-	(*Taint)(nil),                   // 65: berth.v1.Taint
-	(*Drain)(nil),                   // 66: berth.v1.Drain
-	(*HoldChange)(nil),              // 67: berth.v1.HoldChange
-	(*ServerConditions)(nil),        // 68: berth.v1.ServerConditions
-	(*BestEffortOffersChanged)(nil), // 69: berth.v1.BestEffortOffersChanged
-	(*AllocStatusUpdate)(nil),       // 70: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                   // 71: berth.v1.Alloc
-	(*Authority)(nil),               // 72: berth.v1.Authority
-	(*JoinToken)(nil),               // 73: berth.v1.JoinToken
-	(*NodeCertificate)(nil),         // 74: berth.v1.NodeCertificate
-	(*Conductors)(nil),              // 75: berth.v1.Conductors
-	(*StagedGang)(nil),              // 76: berth.v1.StagedGang
-	(*Deployment)(nil),              // 77: berth.v1.Deployment
-	(*ServiceInstance)(nil),         // 78: berth.v1.ServiceInstance
-	(*Image)(nil),                   // 79: berth.v1.Image
-	(*ContainerImage)(nil),          // 80: berth.v1.ContainerImage
-	(*ImageBlob)(nil),               // 81: berth.v1.ImageBlob
-	(*Volume)(nil),                  // 82: berth.v1.Volume
-	(*Policy)(nil),                  // 83: berth.v1.Policy
-	(*Machine)(nil),                 // 84: berth.v1.Machine
-	(*FencingPolicy)(nil),           // 85: berth.v1.FencingPolicy
-	(*Resource)(nil),                // 86: berth.v1.Resource
-	(*NetworkPort)(nil),             // 87: berth.v1.NetworkPort
-	(*DeletedNamespace)(nil),        // 88: berth.v1.DeletedNamespace
+	(*TimeShareChanged)(nil),        // 53: berth.v1.TimeShareChanged
+	(*UserRecord)(nil),              // 54: berth.v1.UserRecord
+	(*Token)(nil),                   // 55: berth.v1.Token
+	(*Job)(nil),                     // 56: berth.v1.Job
+	(*Evaluation)(nil),              // 57: berth.v1.Evaluation
+	(*ScalingEvent)(nil),            // 58: berth.v1.ScalingEvent
+	(DeploymentAction)(0),           // 59: berth.v1.DeploymentAction
+	(Alloc_Health)(0),               // 60: berth.v1.Alloc.Health
+	(*Author)(nil),                  // 61: berth.v1.Author
+	(*IdleGPUs)(nil),                // 62: berth.v1.IdleGPUs
+	(*Node)(nil),                    // 63: berth.v1.Node
+	(Node_Status)(0),                // 64: berth.v1.Node.Status
+	(Node_Eligibility)(0),           // 65: berth.v1.Node.Eligibility
+	(*Taint)(nil),                   // 66: berth.v1.Taint
+	(*Drain)(nil),                   // 67: berth.v1.Drain
+	(*HoldChange)(nil),              // 68: berth.v1.HoldChange
+	(*ServerConditions)(nil),        // 69: berth.v1.ServerConditions
+	(*BestEffortOffersChanged)(nil), // 70: berth.v1.BestEffortOffersChanged
+	(*AllocStatusUpdate)(nil),       // 71: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                   // 72: berth.v1.Alloc
+	(*Authority)(nil),               // 73: berth.v1.Authority
+	(*JoinToken)(nil),               // 74: berth.v1.JoinToken
+	(*NodeCertificate)(nil),         // 75: berth.v1.NodeCertificate
+	(*Conductors)(nil),              // 76: berth.v1.Conductors
+	(*StagedGang)(nil),              // 77: berth.v1.StagedGang
+	(*Deployment)(nil),              // 78: berth.v1.Deployment
+	(*ServiceInstance)(nil),         // 79: berth.v1.ServiceInstance
+	(*Image)(nil),                   // 80: berth.v1.Image
+	(*ContainerImage)(nil),          // 81: berth.v1.ContainerImage
+	(*ImageBlob)(nil),               // 82: berth.v1.ImageBlob
+	(*Volume)(nil),                  // 83: berth.v1.Volume
+	(*Policy)(nil),                  // 84: berth.v1.Policy
+	(*Machine)(nil),                 // 85: berth.v1.Machine
+	(*FencingPolicy)(nil),           // 86: berth.v1.FencingPolicy
+	(*Resource)(nil),                // 87: berth.v1.Resource
+	(*NetworkPort)(nil),             // 88: berth.v1.NetworkPort
+	(*DeletedNamespace)(nil),        // 89: berth.v1.DeletedNamespace
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	28,  // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -3600,80 +3618,81 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	51,  // 43: berth.v1.LogEntry.history_note:type_name -> berth.v1.HistoryNote
 	14,  // 44: berth.v1.LogEntry.job_idle_changed:type_name -> berth.v1.JobIdleChanged
 	52,  // 45: berth.v1.LogEntry.node_places_set:type_name -> berth.v1.NodePlacesSet
-	46,  // 46: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
-	27,  // 47: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
-	53,  // 48: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
-	0,   // 49: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
-	54,  // 50: berth.v1.UserChanged.login:type_name -> berth.v1.Token
-	55,  // 51: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	56,  // 52: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	57,  // 53: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	31,  // 54: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	57,  // 55: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
-	56,  // 56: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
-	28,  // 57: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	55,  // 58: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	56,  // 59: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	56,  // 60: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	58,  // 61: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	59,  // 62: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	38,  // 63: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	56,  // 64: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	60,  // 65: berth.v1.JobStopped.author:type_name -> berth.v1.Author
-	61,  // 66: berth.v1.JobIdleChanged.idle_gpus:type_name -> berth.v1.IdleGPUs
-	56,  // 67: berth.v1.JobIdleChanged.evaluation:type_name -> berth.v1.Evaluation
-	62,  // 68: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	63,  // 69: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	64,  // 70: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	65,  // 71: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	66,  // 72: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	67,  // 73: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
-	68,  // 74: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
-	69,  // 75: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
-	70,  // 76: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	56,  // 77: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	22,  // 78: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	23,  // 79: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	32,  // 80: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	33,  // 81: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	55,  // 82: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	55,  // 83: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	62,  // 84: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	56,  // 85: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	71,  // 86: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	34,  // 87: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	72,  // 88: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	73,  // 89: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	74,  // 90: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	75,  // 91: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
-	4,   // 92: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
-	76,  // 93: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	77,  // 94: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	78,  // 95: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	38,  // 96: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	37,  // 97: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	57,  // 98: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	79,  // 99: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	80,  // 100: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
-	81,  // 101: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
-	82,  // 102: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	54,  // 103: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	83,  // 104: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	53,  // 105: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
-	84,  // 106: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
-	85,  // 107: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
-	86,  // 108: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
-	87,  // 109: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
-	88,  // 110: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
-	25,  // 111: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	50,  // 112: berth.v1.ProjectCreated.project:type_name -> berth.v1.ProjectChanged
-	46,  // 113: berth.v1.ProjectCreated.resources:type_name -> berth.v1.ResourceChanged
-	5,   // 114: berth.v1.ProjectCreated.user:type_name -> berth.v1.UserChanged
-	115, // [115:115] is the sub-list for method output_type
-	115, // [115:115] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	53,  // 46: berth.v1.LogEntry.time_share_changed:type_name -> berth.v1.TimeShareChanged
+	46,  // 47: berth.v1.ClusterCreated.resources:type_name -> berth.v1.ResourceChanged
+	27,  // 48: berth.v1.ServerRoster.servers:type_name -> berth.v1.ServerRoster.Server
+	54,  // 49: berth.v1.UserChanged.record:type_name -> berth.v1.UserRecord
+	0,   // 50: berth.v1.UserChanged.revoke:type_name -> berth.v1.UserChanged.Revoke
+	55,  // 51: berth.v1.UserChanged.login:type_name -> berth.v1.Token
+	56,  // 52: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	57,  // 53: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	58,  // 54: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	31,  // 55: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	58,  // 56: berth.v1.GroupScaled.event:type_name -> berth.v1.ScalingEvent
+	57,  // 57: berth.v1.GroupScaled.evaluation:type_name -> berth.v1.Evaluation
+	28,  // 58: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	56,  // 59: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	57,  // 60: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	57,  // 61: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	59,  // 62: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	60,  // 63: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	38,  // 64: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	57,  // 65: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	61,  // 66: berth.v1.JobStopped.author:type_name -> berth.v1.Author
+	62,  // 67: berth.v1.JobIdleChanged.idle_gpus:type_name -> berth.v1.IdleGPUs
+	57,  // 68: berth.v1.JobIdleChanged.evaluation:type_name -> berth.v1.Evaluation
+	63,  // 69: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	64,  // 70: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	65,  // 71: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	66,  // 72: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	67,  // 73: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	68,  // 74: berth.v1.NodesChanged.hold:type_name -> berth.v1.HoldChange
+	69,  // 75: berth.v1.NodesChanged.conditions:type_name -> berth.v1.ServerConditions
+	70,  // 76: berth.v1.NodesChanged.best_effort:type_name -> berth.v1.BestEffortOffersChanged
+	71,  // 77: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	57,  // 78: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	22,  // 79: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	23,  // 80: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	32,  // 81: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	33,  // 82: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	56,  // 83: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	56,  // 84: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	63,  // 85: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	57,  // 86: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	72,  // 87: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	34,  // 88: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	73,  // 89: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	74,  // 90: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	75,  // 91: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	76,  // 92: berth.v1.SnapshotRecord.conductors:type_name -> berth.v1.Conductors
+	4,   // 93: berth.v1.SnapshotRecord.server_roster:type_name -> berth.v1.ServerRoster
+	77,  // 94: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	78,  // 95: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	79,  // 96: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	38,  // 97: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	37,  // 98: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	58,  // 99: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	80,  // 100: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	81,  // 101: berth.v1.SnapshotRecord.container_image:type_name -> berth.v1.ContainerImage
+	82,  // 102: berth.v1.SnapshotRecord.image_blob:type_name -> berth.v1.ImageBlob
+	83,  // 103: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	55,  // 104: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	84,  // 105: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	54,  // 106: berth.v1.SnapshotRecord.user:type_name -> berth.v1.UserRecord
+	85,  // 107: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	86,  // 108: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	87,  // 109: berth.v1.SnapshotRecord.resource:type_name -> berth.v1.Resource
+	88,  // 110: berth.v1.SnapshotRecord.network_port:type_name -> berth.v1.NetworkPort
+	89,  // 111: berth.v1.SnapshotRecord.deleted_namespace:type_name -> berth.v1.DeletedNamespace
+	25,  // 112: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	50,  // 113: berth.v1.ProjectCreated.project:type_name -> berth.v1.ProjectChanged
+	46,  // 114: berth.v1.ProjectCreated.resources:type_name -> berth.v1.ResourceChanged
+	5,   // 115: berth.v1.ProjectCreated.user:type_name -> berth.v1.UserChanged
+	116, // [116:116] is the sub-list for method output_type
+	116, // [116:116] is the sub-list for method input_type
+	116, // [116:116] is the sub-list for extension type_name
+	116, // [116:116] is the sub-list for extension extendee
+	0,   // [0:116] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -3706,6 +3725,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_resource_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_spec_proto_init()
+	file_berth_v1_time_share_proto_init()
 	file_berth_v1_user_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
@@ -3754,6 +3774,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_HistoryNote)(nil),
 		(*LogEntry_JobIdleChanged)(nil),
 		(*LogEntry_NodePlacesSet)(nil),
+		(*LogEntry_TimeShareChanged)(nil),
 	}
 	file_berth_v1_log_proto_msgTypes[15].OneofWrappers = []any{}
 	file_berth_v1_log_proto_msgTypes[23].OneofWrappers = []any{

@@ -1097,7 +1097,9 @@ type MachineOperation struct {
 	// For deploy and boot: the VLAN on which the installed system runs. 0: untagged.
 	Vlan uint32 `protobuf:"varint,10,opt,name=vlan,proto3" json:"vlan,omitempty"`
 	// Remediation has started the operation, so it waits while the servers' quorum needs the host.
-	Repair        bool             `protobuf:"varint,11,opt,name=repair,proto3" json:"repair,omitempty"`
+	Repair bool `protobuf:"varint,11,opt,name=repair,proto3" json:"repair,omitempty"`
+	// For power_off: the host's pool has put it to sleep, so the machine keeps its phase and its allocation.
+	Sleep         bool             `protobuf:"varint,340,opt,name=sleep,proto3" json:"sleep,omitempty"`
 	Progress      *MachineProgress `protobuf:"bytes,20,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1206,6 +1208,13 @@ func (x *MachineOperation) GetVlan() uint32 {
 func (x *MachineOperation) GetRepair() bool {
 	if x != nil {
 		return x.Repair
+	}
+	return false
+}
+
+func (x *MachineOperation) GetSleep() bool {
+	if x != nil {
+		return x.Sleep
 	}
 	return false
 }
@@ -2346,7 +2355,7 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\aadopted\x18\a \x01(\bR\aadopted\x12?\n" +
 	"\n" +
 	"attachment\x18\b \x01(\v2\x19.berth.v1.AttachmentGrantB\x04\xf0\xe0\x18\x03R\n" +
-	"attachment\"\xef\x04\n" +
+	"attachment\"\x8c\x05\n" +
 	"\x10MachineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1f.berth.v1.MachineOperation.KindR\x04kind\x12;\n" +
@@ -2361,7 +2370,8 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\x05grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12\x18\n" +
 	"\x04vlan\x18\n" +
 	" \x01(\rB\x04\xf0\xe0\x18\x03R\x04vlan\x12\x1c\n" +
-	"\x06repair\x18\v \x01(\bB\x04\xf0\xe0\x18\x04R\x06repair\x125\n" +
+	"\x06repair\x18\v \x01(\bB\x04\xf0\xe0\x18\x04R\x06repair\x12\x1b\n" +
+	"\x05sleep\x18\xd4\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\x05sleep\x125\n" +
 	"\bprogress\x18\x14 \x01(\v2\x19.berth.v1.MachineProgressR\bprogress\"p\n" +
 	"\x04Kind\x12\b\n" +
 	"\x04none\x10\x00\x12\n" +

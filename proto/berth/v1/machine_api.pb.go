@@ -651,7 +651,9 @@ type GetMachineSensorsRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Machine string                 `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
 	// Also read the event log.
-	Events        bool `protobuf:"varint,2,opt,name=events,proto3" json:"events,omitempty"`
+	Events bool `protobuf:"varint,2,opt,name=events,proto3" json:"events,omitempty"`
+	// Read only the power consumption.
+	OnlyWatts     bool `protobuf:"varint,340,opt,name=only_watts,json=onlyWatts,proto3" json:"only_watts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -700,13 +702,22 @@ func (x *GetMachineSensorsRequest) GetEvents() bool {
 	return false
 }
 
+func (x *GetMachineSensorsRequest) GetOnlyWatts() bool {
+	if x != nil {
+		return x.OnlyWatts
+	}
+	return false
+}
+
 type GetMachineSensorsResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Sensors []*MachineSensor       `protobuf:"bytes,1,rep,name=sensors,proto3" json:"sensors,omitempty"`
 	// Oldest first.
 	Events []*MachineEvent `protobuf:"bytes,2,rep,name=events,proto3" json:"events,omitempty"`
 	// Queries that failed; the other results are still valid.
-	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The power consumption of the whole machine. Absent: the BMC does not measure it.
+	Watts         *float64 `protobuf:"fixed64,340,opt,name=watts,proto3,oneof" json:"watts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -760,6 +771,13 @@ func (x *GetMachineSensorsResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *GetMachineSensorsResponse) GetWatts() float64 {
+	if x != nil && x.Watts != nil {
+		return *x.Watts
+	}
+	return 0
 }
 
 // MachineSensor is a reading of a BMC sensor.
@@ -1445,14 +1463,18 @@ const file_berth_v1_machine_api_proto_rawDesc = "" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\"E\n" +
 	"\x14PowerMachineResponse\x12-\n" +
-	"\x05power\x18\x01 \x01(\x0e2\x17.berth.v1.Machine.PowerR\x05power\"L\n" +
+	"\x05power\x18\x01 \x01(\x0e2\x17.berth.v1.Machine.PowerR\x05power\"l\n" +
 	"\x18GetMachineSensorsRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
-	"\x06events\x18\x02 \x01(\bR\x06events\"\x9a\x01\n" +
+	"\x06events\x18\x02 \x01(\bR\x06events\x12\x1e\n" +
+	"\n" +
+	"only_watts\x18\xd4\x02 \x01(\bR\tonlyWatts\"\xc0\x01\n" +
 	"\x19GetMachineSensorsResponse\x121\n" +
 	"\asensors\x18\x01 \x03(\v2\x17.berth.v1.MachineSensorR\asensors\x12.\n" +
 	"\x06events\x18\x02 \x03(\v2\x16.berth.v1.MachineEventR\x06events\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"t\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12\x1a\n" +
+	"\x05watts\x18\xd4\x02 \x01(\x01H\x00R\x05watts\x88\x01\x01B\b\n" +
+	"\x06_watts\"t\n" +
 	"\rMachineSensor\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\x01H\x00R\x05value\x88\x01\x01\x12\x12\n" +
@@ -1601,6 +1623,7 @@ func file_berth_v1_machine_api_proto_init() {
 		return
 	}
 	file_berth_v1_machine_proto_init()
+	file_berth_v1_machine_api_proto_msgTypes[10].OneofWrappers = []any{}
 	file_berth_v1_machine_api_proto_msgTypes[11].OneofWrappers = []any{}
 	file_berth_v1_machine_api_proto_msgTypes[17].OneofWrappers = []any{
 		(*MachineConsoleFrame_Start)(nil),

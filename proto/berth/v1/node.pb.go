@@ -32,6 +32,8 @@ const (
 	Node_down Node_Status = 2
 	// Unreachable, but its allocations are not yet replaced (on_disconnect).
 	Node_disconnected Node_Status = 3
+	// Powered off by its pool. It has no allocations, and is not a failure.
+	Node_asleep Node_Status = 4
 )
 
 // Enum value maps for Node_Status.
@@ -41,12 +43,14 @@ var (
 		1: "ready",
 		2: "down",
 		3: "disconnected",
+		4: "asleep",
 	}
 	Node_Status_value = map[string]int32{
 		"initializing": 0,
 		"ready":        1,
 		"down":         2,
 		"disconnected": 3,
+		"asleep":       4,
 	}
 )
 
@@ -1838,7 +1842,9 @@ type NodeUsage struct {
 	// Granted ports, in ascending order.
 	Ports []uint32 `protobuf:"varint,5,rep,packed,name=ports,proto3" json:"ports,omitempty"`
 	// Allocations that hold the other resources. Fleet snapshots send them as separate records.
-	Allocs        []*Alloc `protobuf:"bytes,6,rep,name=allocs,proto3" json:"allocs,omitempty"`
+	Allocs []*Alloc `protobuf:"bytes,6,rep,name=allocs,proto3" json:"allocs,omitempty"`
+	// The latest measurement of a node that overcommits memory. Only the leader knows it.
+	Memory        *NodeMemory `protobuf:"bytes,370,opt,name=memory,proto3" json:"memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1911,6 +1917,13 @@ func (x *NodeUsage) GetPorts() []uint32 {
 func (x *NodeUsage) GetAllocs() []*Alloc {
 	if x != nil {
 		return x.Allocs
+	}
+	return nil
+}
+
+func (x *NodeUsage) GetMemory() *NodeMemory {
+	if x != nil {
+		return x.Memory
 	}
 	return nil
 }
@@ -2051,7 +2064,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x0f\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/condition.proto\x1a\x1fberth/v1/network_topology.proto\x1a\x18berth/v1/node_hold.proto\x1a\x18berth/v1/node_pool.proto\x1a\x19berth/v1/overcommit.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x13berth/v1/site.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x0f\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -2109,12 +2122,14 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
 	"\x12AnnouncementsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"A\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"M\n" +
 	"\x06Status\x12\x10\n" +
 	"\finitializing\x10\x00\x12\t\n" +
 	"\x05ready\x10\x01\x12\b\n" +
 	"\x04down\x10\x02\x12\x10\n" +
-	"\fdisconnected\x10\x03\"+\n" +
+	"\fdisconnected\x10\x03\x12\n" +
+	"\n" +
+	"\x06asleep\x10\x04\"+\n" +
 	"\vEligibility\x12\f\n" +
 	"\beligible\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -2260,14 +2275,15 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\avm_host\x18\b \x01(\v2\x10.berth.v1.VMHostR\x06vmHost\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe3\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x02\n" +
 	"\tNodeUsage\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12(\n" +
 	"\x05cells\x18\x02 \x03(\v2\x12.berth.v1.CellFreeR\x05cells\x12.\n" +
 	"\adevices\x18\x03 \x03(\v2\x14.berth.v1.DeviceFreeR\adevices\x12\x19\n" +
 	"\bdisk_mib\x18\x04 \x01(\x04R\adiskMib\x12\x14\n" +
 	"\x05ports\x18\x05 \x03(\rR\x05ports\x12'\n" +
-	"\x06allocs\x18\x06 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\"\xa1\x01\n" +
+	"\x06allocs\x18\x06 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12-\n" +
+	"\x06memory\x18\xf2\x02 \x01(\v2\x14.berth.v1.NodeMemoryR\x06memory\"\xa1\x01\n" +
 	"\bCellFree\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x12\n" +
 	"\x04cpus\x18\x02 \x01(\tR\x04cpus\x12\x1b\n" +
@@ -2333,6 +2349,7 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*Hugepages)(nil),             // 34: berth.v1.Hugepages
 	(*VMHost)(nil),                // 35: berth.v1.VMHost
 	(*Alloc)(nil),                 // 36: berth.v1.Alloc
+	(*NodeMemory)(nil),            // 37: berth.v1.NodeMemory
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2376,12 +2393,13 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	17, // 38: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
 	18, // 39: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
 	36, // 40: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	34, // 41: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	42, // [42:42] is the sub-list for method output_type
-	42, // [42:42] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	37, // 41: berth.v1.NodeUsage.memory:type_name -> berth.v1.NodeMemory
+	34, // 42: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	43, // [43:43] is the sub-list for method output_type
+	43, // [43:43] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2394,6 +2412,7 @@ func file_berth_v1_node_proto_init() {
 	file_berth_v1_network_topology_proto_init()
 	file_berth_v1_node_hold_proto_init()
 	file_berth_v1_node_pool_proto_init()
+	file_berth_v1_overcommit_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resources_proto_init()
 	file_berth_v1_site_proto_init()

@@ -100,8 +100,10 @@ type NodeHold struct {
 	// The host is being reinstalled. The next new node with this node's name replaces it, and inherits
 	// the hold, the eligibility, the drain and the operator's taints.
 	AwaitsSuccessor bool `protobuf:"varint,150,opt,name=awaits_successor,json=awaitsSuccessor,proto3" json:"awaits_successor,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set while the node's pool powers off or returns the host.
+	Power         *HostPower `protobuf:"bytes,340,opt,name=power,proto3" json:"power,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeHold) Reset() {
@@ -183,6 +185,13 @@ func (x *NodeHold) GetAwaitsSuccessor() bool {
 	return false
 }
 
+func (x *NodeHold) GetPower() *HostPower {
+	if x != nil {
+		return x.Power
+	}
+	return nil
+}
+
 // HoldChange acquires, updates or releases a hold. It conflicts with another owner's hold.
 type HoldChange struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -192,7 +201,11 @@ type HoldChange struct {
 	MaxNodes   uint32 `protobuf:"varint,3,opt,name=max_nodes,json=maxNodes,proto3" json:"max_nodes,omitempty"`
 	MaxPerRack uint32 `protobuf:"varint,4,opt,name=max_per_rack,json=maxPerRack,proto3" json:"max_per_rack,omitempty"`
 	// For acquire: make the node ineligible.
-	Cordon        bool `protobuf:"varint,5,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	Cordon bool `protobuf:"varint,5,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	// Replaces NodeHold.power.
+	Power *HostPower `protobuf:"bytes,340,opt,name=power,proto3" json:"power,omitempty"`
+	// With power: the entry conflicts unless the stored NodeHold.power equals this.
+	PreviousPower *HostPower `protobuf:"bytes,341,opt,name=previous_power,json=previousPower,proto3" json:"previous_power,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +273,20 @@ func (x *HoldChange) GetCordon() bool {
 		return x.Cordon
 	}
 	return false
+}
+
+func (x *HoldChange) GetPower() *HostPower {
+	if x != nil {
+		return x.Power
+	}
+	return nil
+}
+
+func (x *HoldChange) GetPreviousPower() *HostPower {
+	if x != nil {
+		return x.PreviousPower
+	}
+	return nil
 }
 
 // HostAction has an agent run a command from its configuration.
@@ -368,7 +395,7 @@ var File_berth_v1_node_hold_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_hold_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/node_hold.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xec\x01\n" +
+	"\x18berth/v1/node_hold.proto\x12\bberth.v1\x1a\x19berth/v1/pool_power.proto\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9e\x02\n" +
 	"\bNodeHold\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x120\n" +
 	"\x05since\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x1a\n" +
@@ -378,7 +405,8 @@ const file_berth_v1_node_hold_proto_rawDesc = "" +
 	"\n" +
 	"overridden\x18\x06 \x01(\bR\n" +
 	"overridden\x12*\n" +
-	"\x10awaits_successor\x18\x96\x01 \x01(\bR\x0fawaitsSuccessor\"\xfb\x01\n" +
+	"\x10awaits_successor\x18\x96\x01 \x01(\bR\x0fawaitsSuccessor\x120\n" +
+	"\x05power\x18\xd4\x02 \x01(\v2\x13.berth.v1.HostPowerB\x04\xf0\xe0\x18\x05R\x05power\"\xf0\x02\n" +
 	"\n" +
 	"HoldChange\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x123\n" +
@@ -386,7 +414,9 @@ const file_berth_v1_node_hold_proto_rawDesc = "" +
 	"\tmax_nodes\x18\x03 \x01(\rR\bmaxNodes\x12 \n" +
 	"\fmax_per_rack\x18\x04 \x01(\rR\n" +
 	"maxPerRack\x12\x16\n" +
-	"\x06cordon\x18\x05 \x01(\bR\x06cordon\"K\n" +
+	"\x06cordon\x18\x05 \x01(\bR\x06cordon\x120\n" +
+	"\x05power\x18\xd4\x02 \x01(\v2\x13.berth.v1.HostPowerB\x04\xf0\xe0\x18\x05R\x05power\x12A\n" +
+	"\x0eprevious_power\x18\xd5\x02 \x01(\v2\x13.berth.v1.HostPowerB\x04\xf0\xe0\x18\x05R\rpreviousPower\"K\n" +
 	"\x06Action\x12\b\n" +
 	"\x04keep\x10\x00\x12\v\n" +
 	"\aacquire\x10\x01\x12\b\n" +
@@ -421,15 +451,19 @@ var file_berth_v1_node_hold_proto_goTypes = []any{
 	(*HoldChange)(nil),            // 2: berth.v1.HoldChange
 	(*HostAction)(nil),            // 3: berth.v1.HostAction
 	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
+	(*HostPower)(nil),             // 5: berth.v1.HostPower
 }
 var file_berth_v1_node_hold_proto_depIdxs = []int32{
 	4, // 0: berth.v1.NodeHold.since:type_name -> google.protobuf.Timestamp
-	0, // 1: berth.v1.HoldChange.action:type_name -> berth.v1.HoldChange.Action
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	5, // 1: berth.v1.NodeHold.power:type_name -> berth.v1.HostPower
+	0, // 2: berth.v1.HoldChange.action:type_name -> berth.v1.HoldChange.Action
+	5, // 3: berth.v1.HoldChange.power:type_name -> berth.v1.HostPower
+	5, // 4: berth.v1.HoldChange.previous_power:type_name -> berth.v1.HostPower
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_hold_proto_init() }
@@ -437,6 +471,8 @@ func file_berth_v1_node_hold_proto_init() {
 	if File_berth_v1_node_hold_proto != nil {
 		return
 	}
+	file_berth_v1_pool_power_proto_init()
+	file_berth_v1_spec_proto_init()
 	file_berth_v1_node_hold_proto_msgTypes[2].OneofWrappers = []any{
 		(*HostAction_Restart)(nil),
 		(*HostAction_Reboot)(nil),

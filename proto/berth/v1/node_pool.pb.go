@@ -51,7 +51,21 @@ type NodePoolPolicy struct {
 	MaxUserGpus uint32 `protobuf:"varint,8,opt,name=max_user_gpus,json=maxUserGpus,proto3" json:"max_user_gpus,omitempty"`
 	// The site's own names in sbatch --gres, and what they select. A value is a kind of device, or "gpu:" and a part of a
 	// model's name. "gpu:fast" = "gpu:H100" defines a GPU type.
-	Gres          map[string]string `protobuf:"bytes,9,rep,name=gres,proto3" json:"gres,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Gres map[string]string `protobuf:"bytes,9,rep,name=gres,proto3" json:"gres,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Refuse a change after which the pool would lack the capacity to restart the work of a failed host. Without it, such a
+	// change gets a warning. Shrinking and recovery from a failure are never refused.
+	KeepFailureMargin bool `protobuf:"varint,320,opt,name=keep_failure_margin,json=keepFailureMargin,proto3" json:"keep_failure_margin,omitempty"`
+	// Powers off the hosts that the pool does not need, and powers them on when it does.
+	Power *PoolPowerPolicy `protobuf:"bytes,340,opt,name=power,proto3" json:"power,omitempty"`
+	// Takes free bare-metal machines as hosts, and returns them.
+	Borrow *PoolBorrowPolicy `protobuf:"bytes,341,opt,name=borrow,proto3" json:"borrow,omitempty"`
+	// Guest memory per unit of reserved memory, from 1 to 4. A VM with a balloon reserves its memory divided by this
+	// ratio, and quotas count all of it. Default: 1. VMs with hugepages, devices, exclusive cores or shared memory reserve
+	// everything, as do jobs with node_pool = "all" or an external scheduler.
+	VmMemoryRatio float64 `protobuf:"fixed64,370,opt,name=vm_memory_ratio,json=vmMemoryRatio,proto3" json:"vm_memory_ratio,omitempty"`
+	// Merge the identical pages of overcommitted VMs with KSM. Each node does so for one project only. Needs
+	// vm_memory_ratio.
+	MergeVmMemory bool `protobuf:"varint,371,opt,name=merge_vm_memory,json=mergeVmMemory,proto3" json:"merge_vm_memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +161,41 @@ func (x *NodePoolPolicy) GetGres() map[string]string {
 		return x.Gres
 	}
 	return nil
+}
+
+func (x *NodePoolPolicy) GetKeepFailureMargin() bool {
+	if x != nil {
+		return x.KeepFailureMargin
+	}
+	return false
+}
+
+func (x *NodePoolPolicy) GetPower() *PoolPowerPolicy {
+	if x != nil {
+		return x.Power
+	}
+	return nil
+}
+
+func (x *NodePoolPolicy) GetBorrow() *PoolBorrowPolicy {
+	if x != nil {
+		return x.Borrow
+	}
+	return nil
+}
+
+func (x *NodePoolPolicy) GetVmMemoryRatio() float64 {
+	if x != nil {
+		return x.VmMemoryRatio
+	}
+	return 0
+}
+
+func (x *NodePoolPolicy) GetMergeVmMemory() bool {
+	if x != nil {
+		return x.MergeVmMemory
+	}
+	return false
 }
 
 // BestEffortPolicy limits the best-effort work on each node.
@@ -416,7 +465,7 @@ var File_berth_v1_node_pool_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_pool_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/node_pool.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xa7\x04\n" +
+	"\x18berth/v1/node_pool.proto\x12\bberth.v1\x1a\x19berth/v1/pool_power.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\"\xaf\x06\n" +
 	"\x0eNodePoolPolicy\x12 \n" +
 	"\fvm_cpu_ratio\x18\x01 \x01(\x01R\n" +
 	"vmCpuRatio\x12;\n" +
@@ -429,7 +478,12 @@ const file_berth_v1_node_pool_proto_rawDesc = "" +
 	"\rmax_user_jobs\x18\x06 \x01(\rB\x04\xf0\xe0\x18\x05R\vmaxUserJobs\x12(\n" +
 	"\rmax_user_cpus\x18\a \x01(\rB\x04\xf0\xe0\x18\x05R\vmaxUserCpus\x12(\n" +
 	"\rmax_user_gpus\x18\b \x01(\rB\x04\xf0\xe0\x18\x05R\vmaxUserGpus\x12<\n" +
-	"\x04gres\x18\t \x03(\v2\".berth.v1.NodePoolPolicy.GresEntryB\x04\xf0\xe0\x18\x05R\x04gres\x1a7\n" +
+	"\x04gres\x18\t \x03(\v2\".berth.v1.NodePoolPolicy.GresEntryB\x04\xf0\xe0\x18\x05R\x04gres\x125\n" +
+	"\x13keep_failure_margin\x18\xc0\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\x11keepFailureMargin\x126\n" +
+	"\x05power\x18\xd4\x02 \x01(\v2\x19.berth.v1.PoolPowerPolicyB\x04\xf0\xe0\x18\x05R\x05power\x129\n" +
+	"\x06borrow\x18\xd5\x02 \x01(\v2\x1a.berth.v1.PoolBorrowPolicyB\x04\xf0\xe0\x18\x05R\x06borrow\x12-\n" +
+	"\x0fvm_memory_ratio\x18\xf2\x02 \x01(\x01B\x04\xf0\xe0\x18\x05R\rvmMemoryRatio\x12-\n" +
+	"\x0fmerge_vm_memory\x18\xf3\x02 \x01(\bB\x04\xf0\xe0\x18\x05R\rmergeVmMemory\x1a7\n" +
 	"\tGresEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x02\n" +
@@ -476,21 +530,25 @@ var file_berth_v1_node_pool_proto_goTypes = []any{
 	(*NodeOffer)(nil),               // 4: berth.v1.NodeOffer
 	nil,                             // 5: berth.v1.NodePoolPolicy.GresEntry
 	(*durationpb.Duration)(nil),     // 6: google.protobuf.Duration
+	(*PoolPowerPolicy)(nil),         // 7: berth.v1.PoolPowerPolicy
+	(*PoolBorrowPolicy)(nil),        // 8: berth.v1.PoolBorrowPolicy
 }
 var file_berth_v1_node_pool_proto_depIdxs = []int32{
-	1, // 0: berth.v1.NodePoolPolicy.best_effort:type_name -> berth.v1.BestEffortPolicy
-	6, // 1: berth.v1.NodePoolPolicy.default_run_time:type_name -> google.protobuf.Duration
-	6, // 2: berth.v1.NodePoolPolicy.max_run_time:type_name -> google.protobuf.Duration
-	5, // 3: berth.v1.NodePoolPolicy.gres:type_name -> berth.v1.NodePoolPolicy.GresEntry
-	6, // 4: berth.v1.BestEffortPolicy.window:type_name -> google.protobuf.Duration
-	6, // 5: berth.v1.BestEffortPolicy.evict_after:type_name -> google.protobuf.Duration
-	4, // 6: berth.v1.BestEffortOffersChanged.offers:type_name -> berth.v1.NodeOffer
-	2, // 7: berth.v1.NodeOffer.offer:type_name -> berth.v1.BestEffortOffer
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	1,  // 0: berth.v1.NodePoolPolicy.best_effort:type_name -> berth.v1.BestEffortPolicy
+	6,  // 1: berth.v1.NodePoolPolicy.default_run_time:type_name -> google.protobuf.Duration
+	6,  // 2: berth.v1.NodePoolPolicy.max_run_time:type_name -> google.protobuf.Duration
+	5,  // 3: berth.v1.NodePoolPolicy.gres:type_name -> berth.v1.NodePoolPolicy.GresEntry
+	7,  // 4: berth.v1.NodePoolPolicy.power:type_name -> berth.v1.PoolPowerPolicy
+	8,  // 5: berth.v1.NodePoolPolicy.borrow:type_name -> berth.v1.PoolBorrowPolicy
+	6,  // 6: berth.v1.BestEffortPolicy.window:type_name -> google.protobuf.Duration
+	6,  // 7: berth.v1.BestEffortPolicy.evict_after:type_name -> google.protobuf.Duration
+	4,  // 8: berth.v1.BestEffortOffersChanged.offers:type_name -> berth.v1.NodeOffer
+	2,  // 9: berth.v1.NodeOffer.offer:type_name -> berth.v1.BestEffortOffer
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_pool_proto_init() }
@@ -498,6 +556,7 @@ func file_berth_v1_node_pool_proto_init() {
 	if File_berth_v1_node_pool_proto != nil {
 		return
 	}
+	file_berth_v1_pool_power_proto_init()
 	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

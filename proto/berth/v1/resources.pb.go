@@ -687,10 +687,12 @@ type TaskGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Task  string                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	// Grants per NUMA cell. They add up to the request.
-	Cells         []*CellGrant   `protobuf:"bytes,2,rep,name=cells,proto3" json:"cells,omitempty"`
-	Devices       []*DeviceGrant `protobuf:"bytes,3,rep,name=devices,proto3" json:"devices,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Cells   []*CellGrant   `protobuf:"bytes,2,rep,name=cells,proto3" json:"cells,omitempty"`
+	Devices []*DeviceGrant `protobuf:"bytes,3,rep,name=devices,proto3" json:"devices,omitempty"`
+	// Memory that a VM may use in addition to that of its cells. It reserves nothing, but counts against quotas.
+	OvercommittedMib uint64 `protobuf:"varint,370,opt,name=overcommitted_mib,json=overcommittedMib,proto3" json:"overcommitted_mib,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TaskGrant) Reset() {
@@ -742,6 +744,13 @@ func (x *TaskGrant) GetDevices() []*DeviceGrant {
 		return x.Devices
 	}
 	return nil
+}
+
+func (x *TaskGrant) GetOvercommittedMib() uint64 {
+	if x != nil {
+		return x.OvercommittedMib
+	}
+	return 0
 }
 
 // CellGrant is a task's part of one cell.
@@ -1249,11 +1258,12 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\fStandbyGrant\x126\n" +
 	"\factive_tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\vactiveTasks\x12\x19\n" +
 	"\bswap_mib\x18\x02 \x01(\x04R\aswapMib\x12,\n" +
-	"\x12memory_kept_reason\x18\x03 \x01(\tR\x10memoryKeptReason\"{\n" +
+	"\x12memory_kept_reason\x18\x03 \x01(\tR\x10memoryKeptReason\"\xaf\x01\n" +
 	"\tTaskGrant\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12)\n" +
 	"\x05cells\x18\x02 \x03(\v2\x13.berth.v1.CellGrantR\x05cells\x12/\n" +
-	"\adevices\x18\x03 \x03(\v2\x15.berth.v1.DeviceGrantR\adevices\"\xa2\x01\n" +
+	"\adevices\x18\x03 \x03(\v2\x15.berth.v1.DeviceGrantR\adevices\x122\n" +
+	"\x11overcommitted_mib\x18\xf2\x02 \x01(\x04B\x04\xf0\xe0\x18\x05R\x10overcommittedMib\"\xa2\x01\n" +
 	"\tCellGrant\x12\x12\n" +
 	"\x04cell\x18\x01 \x01(\rR\x04cell\x12\x12\n" +
 	"\x04cpus\x18\x02 \x01(\tR\x04cpus\x12\x1b\n" +

@@ -37,8 +37,10 @@ type UsageReport struct {
 	// Servers forward the report without batching.
 	Urgent bool `protobuf:"varint,6,opt,name=urgent,proto3" json:"urgent,omitempty"`
 	// Current capacity for best-effort work, if the node's pool offers any.
-	BestEffort    *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
-	Denied        []*DeniedCalls   `protobuf:"bytes,250,rep,name=denied,proto3" json:"denied,omitempty"`
+	BestEffort *BestEffortOffer `protobuf:"bytes,140,opt,name=best_effort,json=bestEffort,proto3" json:"best_effort,omitempty"`
+	Denied     []*DeniedCalls   `protobuf:"bytes,250,rep,name=denied,proto3" json:"denied,omitempty"`
+	// Set if the node's pool overcommits memory, or the node runs overcommitted VMs.
+	Memory        *NodeMemory `protobuf:"bytes,370,opt,name=memory,proto3" json:"memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +127,13 @@ func (x *UsageReport) GetBestEffort() *BestEffortOffer {
 func (x *UsageReport) GetDenied() []*DeniedCalls {
 	if x != nil {
 		return x.Denied
+	}
+	return nil
+}
+
+func (x *UsageReport) GetMemory() *NodeMemory {
+	if x != nil {
+		return x.Memory
 	}
 	return nil
 }
@@ -551,7 +560,7 @@ var File_berth_v1_telemetry_proto protoreflect.FileDescriptor
 
 const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x18berth/v1/node_pool.proto\x1a\x1egoogle/protobuf/duration.proto\"\xeb\x02\n" +
+	"\x18berth/v1/telemetry.proto\x12\bberth.v1\x1a\x18berth/v1/node_pool.proto\x1a\x19berth/v1/overcommit.proto\x1a\x1egoogle/protobuf/duration.proto\"\x9a\x03\n" +
 	"\vUsageReport\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12(\n" +
 	"\x04node\x18\x02 \x01(\v2\x14.berth.v1.NodeSampleR\x04node\x12-\n" +
@@ -561,7 +570,8 @@ const file_berth_v1_telemetry_proto_rawDesc = "" +
 	"\x06urgent\x18\x06 \x01(\bR\x06urgent\x12;\n" +
 	"\vbest_effort\x18\x8c\x01 \x01(\v2\x19.berth.v1.BestEffortOfferR\n" +
 	"bestEffort\x12.\n" +
-	"\x06denied\x18\xfa\x01 \x03(\v2\x15.berth.v1.DeniedCallsR\x06denied\"H\n" +
+	"\x06denied\x18\xfa\x01 \x03(\v2\x15.berth.v1.DeniedCallsR\x06denied\x12-\n" +
+	"\x06memory\x18\xf2\x02 \x01(\v2\x14.berth.v1.NodeMemoryR\x06memory\"H\n" +
 	"\n" +
 	"NodeSample\x12\x1b\n" +
 	"\tcpu_milli\x18\x01 \x01(\rR\bcpuMilli\x12\x1d\n" +
@@ -624,22 +634,24 @@ var file_berth_v1_telemetry_proto_goTypes = []any{
 	(*InstanceTraffic)(nil),     // 5: berth.v1.InstanceTraffic
 	(*durationpb.Duration)(nil), // 6: google.protobuf.Duration
 	(*BestEffortOffer)(nil),     // 7: berth.v1.BestEffortOffer
+	(*NodeMemory)(nil),          // 8: berth.v1.NodeMemory
 }
 var file_berth_v1_telemetry_proto_depIdxs = []int32{
-	1, // 0: berth.v1.UsageReport.node:type_name -> berth.v1.NodeSample
-	2, // 1: berth.v1.UsageReport.allocs:type_name -> berth.v1.AllocSample
-	4, // 2: berth.v1.UsageReport.traffic:type_name -> berth.v1.ServiceTraffic
-	6, // 3: berth.v1.UsageReport.period:type_name -> google.protobuf.Duration
-	7, // 4: berth.v1.UsageReport.best_effort:type_name -> berth.v1.BestEffortOffer
-	3, // 5: berth.v1.UsageReport.denied:type_name -> berth.v1.DeniedCalls
-	6, // 6: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
-	5, // 7: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
-	6, // 8: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	1,  // 0: berth.v1.UsageReport.node:type_name -> berth.v1.NodeSample
+	2,  // 1: berth.v1.UsageReport.allocs:type_name -> berth.v1.AllocSample
+	4,  // 2: berth.v1.UsageReport.traffic:type_name -> berth.v1.ServiceTraffic
+	6,  // 3: berth.v1.UsageReport.period:type_name -> google.protobuf.Duration
+	7,  // 4: berth.v1.UsageReport.best_effort:type_name -> berth.v1.BestEffortOffer
+	3,  // 5: berth.v1.UsageReport.denied:type_name -> berth.v1.DeniedCalls
+	8,  // 6: berth.v1.UsageReport.memory:type_name -> berth.v1.NodeMemory
+	6,  // 7: berth.v1.ServiceTraffic.period:type_name -> google.protobuf.Duration
+	5,  // 8: berth.v1.ServiceTraffic.instances:type_name -> berth.v1.InstanceTraffic
+	6,  // 9: berth.v1.InstanceTraffic.latency:type_name -> google.protobuf.Duration
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_telemetry_proto_init() }
@@ -648,6 +660,7 @@ func file_berth_v1_telemetry_proto_init() {
 		return
 	}
 	file_berth_v1_node_pool_proto_init()
+	file_berth_v1_overcommit_proto_init()
 	file_berth_v1_telemetry_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

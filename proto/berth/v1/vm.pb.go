@@ -56,6 +56,9 @@ type VM struct {
 	CpuModel string `protobuf:"bytes,17,opt,name=cpu_model,json=cpuModel,proto3" json:"cpu_model,omitempty"`
 	// Let the guest run VMs of its own, on amd64.
 	Nested bool `protobuf:"varint,18,opt,name=nested,proto3" json:"nested,omitempty"`
+	// Let the guest return unused memory to the host, which a node pool needs to overcommit the VM. Default: true for a VM
+	// that is created in a pool with a vm_memory_ratio.
+	Balloon *bool `protobuf:"varint,370,opt,name=balloon,proto3,oneof" json:"balloon,omitempty"`
 	// Disks. The disk "root" always exists, and a block of that name configures it.
 	Disks []*VMDisk `protobuf:"bytes,20,rep,name=disks,proto3" json:"disks,omitempty"`
 	// Tenant networks. The first provides the default route. Default: the network of the namespace's
@@ -231,6 +234,13 @@ func (x *VM) GetCpuModel() string {
 func (x *VM) GetNested() bool {
 	if x != nil {
 		return x.Nested
+	}
+	return false
+}
+
+func (x *VM) GetBalloon() bool {
+	if x != nil && x.Balloon != nil {
+		return *x.Balloon
 	}
 	return false
 }
@@ -947,8 +957,10 @@ type VMResolved struct {
 	// The versions that the VM was created with or last upgraded to. Empty or 0: its host has recorded them.
 	MachineVersion  string `protobuf:"bytes,110,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
 	HardwareVersion uint32 `protobuf:"varint,111,opt,name=hardware_version,json=hardwareVersion,proto3" json:"hardware_version,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The VM has a balloon.
+	Balloon       bool `protobuf:"varint,370,opt,name=balloon,proto3" json:"balloon,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VMResolved) Reset() {
@@ -1147,6 +1159,13 @@ func (x *VMResolved) GetHardwareVersion() uint32 {
 		return x.HardwareVersion
 	}
 	return 0
+}
+
+func (x *VMResolved) GetBalloon() bool {
+	if x != nil {
+		return x.Balloon
+	}
+	return false
 }
 
 // VMOrigin describes the source of an imported VM, as the client reported it.
@@ -1386,7 +1405,7 @@ var File_berth_v1_vm_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_proto_rawDesc = "" +
 	"\n" +
-	"\x11berth/v1/vm.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/qemu.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\x80\f\n" +
+	"\x11berth/v1/vm.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x13berth/v1/qemu.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\"\xb2\f\n" +
 	"\x02VM\x12\"\n" +
 	"\x05image\x18\x01 \x01(\tB\f\xea\xe0\x18\b\xd2\x05\x05imageR\x05image\x12\x1e\n" +
 	"\x03iso\x18\x02 \x01(\tB\f\xea\xe0\x18\b\xd2\x05\x05imageR\x03iso\x12+\n" +
@@ -1408,7 +1427,8 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\x04gpus\x18\x0f \x01(\rB\x06\xea\xe0\x18\x02H@R\x04gpus\x12\x1b\n" +
 	"\tgpu_model\x18\x10 \x01(\tR\bgpuModel\x12!\n" +
 	"\tcpu_model\x18\x11 \x01(\tB\x04\xf0\xe0\x18\x05R\bcpuModel\x12\x1c\n" +
-	"\x06nested\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x05R\x06nested\x122\n" +
+	"\x06nested\x18\x12 \x01(\bB\x04\xf0\xe0\x18\x05R\x06nested\x12$\n" +
+	"\aballoon\x18\xf2\x02 \x01(\bB\x04\xf0\xe0\x18\x05H\x00R\aballoon\x88\x01\x01\x122\n" +
 	"\x05disks\x18\x14 \x03(\v2\x10.berth.v1.VMDiskB\n" +
 	"\xea\xe0\x18\x06\n" +
 	"\x04diskR\x05disks\x12>\n" +
@@ -1442,7 +1462,9 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"tolerationR\vtolerations\x12.\n" +
 	"\x06backup\x18< \x01(\v2\x16.berth.v1.BackupPolicyR\x06backup\x12\x1c\n" +
 	"\tprotected\x18= \x01(\bR\tprotected\x12,\n" +
-	"\x05power\x18> \x01(\tB\x16\xea\xe0\x18\x122\arunning2\astoppedR\x05power\"\xad\x03\n" +
+	"\x05power\x18> \x01(\tB\x16\xea\xe0\x18\x122\arunning2\astoppedR\x05powerB\n" +
+	"\n" +
+	"\b_balloon\"\xad\x03\n" +
 	"\x06VMDisk\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12'\n" +
 	"\bsize_mib\x18\x02 \x01(\x04B\f\xea\xe0\x18\b\n" +
@@ -1487,7 +1509,7 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\vdescription\x18\x06 \x01(\tR\vdescription\"2\n" +
 	"\x06SSHKey\x12(\n" +
 	"\n" +
-	"public_key\x18\x01 \x01(\tB\t\xea\xe0\x18\x05 \x01\xd8\x05\x01R\tpublicKey\"\xe6\x06\n" +
+	"public_key\x18\x01 \x01(\tB\t\xea\xe0\x18\x05 \x01\xd8\x05\x01R\tpublicKey\"\x81\a\n" +
 	"\n" +
 	"VMResolved\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1516,7 +1538,8 @@ const file_berth_v1_vm_proto_rawDesc = "" +
 	"\x0edefault_backup\x18e \x01(\v2\x16.berth.v1.BackupPolicyR\rdefaultBackup\x12*\n" +
 	"\x06origin\x18f \x01(\v2\x12.berth.v1.VMOriginR\x06origin\x12'\n" +
 	"\x0fmachine_version\x18n \x01(\tR\x0emachineVersion\x12)\n" +
-	"\x10hardware_version\x18o \x01(\rR\x0fhardwareVersion\"`\n" +
+	"\x10hardware_version\x18o \x01(\rR\x0fhardwareVersion\x12\x19\n" +
+	"\aballoon\x18\xf2\x02 \x01(\bR\aballoon\"`\n" +
 	"\bVMOrigin\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\tR\x06format\x12\x1a\n" +
 	"\blocation\x18\x02 \x01(\tR\blocation\x12 \n" +
@@ -1598,6 +1621,7 @@ func file_berth_v1_vm_proto_init() {
 	file_berth_v1_qemu_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
+	file_berth_v1_vm_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -90,13 +90,19 @@ type VMInfo struct {
 	// A restore of the VM's disks that is unfinished, or has not succeeded.
 	Restore *RestoreStatus `protobuf:"bytes,210,opt,name=restore,proto3" json:"restore,omitempty"`
 	// The VM's task, and its current allocation for AllocService and BackupService. alloc_id is empty if the VM has none.
-	Job           string `protobuf:"bytes,30,opt,name=job,proto3" json:"job,omitempty"`
-	Group         string `protobuf:"bytes,31,opt,name=group,proto3" json:"group,omitempty"`
-	Index         uint32 `protobuf:"varint,32,opt,name=index,proto3" json:"index,omitempty"`
-	Task          string `protobuf:"bytes,33,opt,name=task,proto3" json:"task,omitempty"`
-	AllocId       string `protobuf:"bytes,34,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Job     string `protobuf:"bytes,30,opt,name=job,proto3" json:"job,omitempty"`
+	Group   string `protobuf:"bytes,31,opt,name=group,proto3" json:"group,omitempty"`
+	Index   uint32 `protobuf:"varint,32,opt,name=index,proto3" json:"index,omitempty"`
+	Task    string `protobuf:"bytes,33,opt,name=task,proto3" json:"task,omitempty"`
+	AllocId string `protobuf:"bytes,34,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// The part of memory_mib that the host has not reserved for the VM.
+	OvercommittedMib uint64 `protobuf:"varint,370,opt,name=overcommitted_mib,json=overcommittedMib,proto3" json:"overcommitted_mib,omitempty"`
+	// The latest measurement of an overcommitted VM. Only the leader knows it.
+	MemoryUse *VMMemory `protobuf:"bytes,371,opt,name=memory_use,json=memoryUse,proto3" json:"memory_use,omitempty"`
+	// Why the VM reserves all its memory although its node pool overcommits memory.
+	OvercommitObstacle string `protobuf:"bytes,372,opt,name=overcommit_obstacle,json=overcommitObstacle,proto3" json:"overcommit_obstacle,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *VMInfo) Reset() {
@@ -391,6 +397,27 @@ func (x *VMInfo) GetTask() string {
 func (x *VMInfo) GetAllocId() string {
 	if x != nil {
 		return x.AllocId
+	}
+	return ""
+}
+
+func (x *VMInfo) GetOvercommittedMib() uint64 {
+	if x != nil {
+		return x.OvercommittedMib
+	}
+	return 0
+}
+
+func (x *VMInfo) GetMemoryUse() *VMMemory {
+	if x != nil {
+		return x.MemoryUse
+	}
+	return nil
+}
+
+func (x *VMInfo) GetOvercommitObstacle() string {
+	if x != nil {
+		return x.OvercommitObstacle
 	}
 	return ""
 }
@@ -951,7 +978,9 @@ type EditVMRequest struct {
 	MachineVersion  string  `protobuf:"bytes,32,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
 	HardwareVersion uint32  `protobuf:"varint,33,opt,name=hardware_version,json=hardwareVersion,proto3" json:"hardware_version,omitempty"`
 	// Namespace; empty means "default".
-	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// As in VM. Only for the kind vm.
+	Balloon       *bool `protobuf:"varint,370,opt,name=balloon,proto3,oneof" json:"balloon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1138,6 +1167,13 @@ func (x *EditVMRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *EditVMRequest) GetBalloon() bool {
+	if x != nil && x.Balloon != nil {
+		return *x.Balloon
+	}
+	return false
 }
 
 // EditVMResponse describes the effects of an edit.
@@ -1857,7 +1893,8 @@ var File_berth_v1_vm_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\n" +
-	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xce\t\n" +
+	"\x15berth/v1/vm_api.proto\x12\bberth.v1\x1a\x15berth/v1/backup.proto\x1a\x19berth/v1/overcommit.proto\x1a\x1dberth/v1/restore_status.proto\x1a\x13berth/v1/spec.proto\x1a\x16berth/v1/storage.proto\x1a\x11berth/v1/vm.proto\x1a\x1aberth/v1/vm_hardware.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe2\n" +
+	"\n" +
 	"\x06VMInfo\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1901,7 +1938,11 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x05group\x18\x1f \x01(\tR\x05group\x12\x14\n" +
 	"\x05index\x18  \x01(\rR\x05index\x12\x12\n" +
 	"\x04task\x18! \x01(\tR\x04task\x12\x19\n" +
-	"\balloc_id\x18\" \x01(\tR\aallocId\"\xad\x01\n" +
+	"\balloc_id\x18\" \x01(\tR\aallocId\x12,\n" +
+	"\x11overcommitted_mib\x18\xf2\x02 \x01(\x04R\x10overcommittedMib\x122\n" +
+	"\n" +
+	"memory_use\x18\xf3\x02 \x01(\v2\x12.berth.v1.VMMemoryR\tmemoryUse\x120\n" +
+	"\x13overcommit_obstacle\x18\xf4\x02 \x01(\tR\x12overcommitObstacle\"\xad\x01\n" +
 	"\x10VMImportProgress\x12\x1d\n" +
 	"\n" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
@@ -1950,7 +1991,7 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\x93\a\n" +
+	"consistent\"\xbf\a\n" +
 	"\rEditVMRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12#\n" +
@@ -1976,7 +2017,8 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x06nested\x18\x1f \x01(\bH\x05R\x06nested\x88\x01\x01\x12'\n" +
 	"\x0fmachine_version\x18  \x01(\tR\x0emachineVersion\x12)\n" +
 	"\x10hardware_version\x18! \x01(\rR\x0fhardwareVersion\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\x1a<\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x1e\n" +
+	"\aballoon\x18\xf2\x02 \x01(\bH\x06R\aballoon\x88\x01\x01\x1a<\n" +
 	"\x0eGrowDisksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x06\n" +
@@ -1988,7 +2030,9 @@ const file_berth_v1_vm_api_proto_rawDesc = "" +
 	"\x06_powerB\f\n" +
 	"\n" +
 	"_cpu_modelB\t\n" +
-	"\a_nested\"f\n" +
+	"\a_nestedB\n" +
+	"\n" +
+	"\b_balloon\"f\n" +
 	"\x0eEditVMResponse\x12\x1c\n" +
 	"\tunchanged\x18\x01 \x01(\bR\tunchanged\x12\x1a\n" +
 	"\brestarts\x18\x02 \x01(\bR\brestarts\x12\x1a\n" +
@@ -2090,13 +2134,14 @@ var file_berth_v1_vm_api_proto_goTypes = []any{
 	(*VMOrigin)(nil),              // 21: berth.v1.VMOrigin
 	(*VMHardware)(nil),            // 22: berth.v1.VMHardware
 	(*RestoreStatus)(nil),         // 23: berth.v1.RestoreStatus
-	(*durationpb.Duration)(nil),   // 24: google.protobuf.Duration
-	(*VMDisk)(nil),                // 25: berth.v1.VMDisk
-	(*VMNetwork)(nil),             // 26: berth.v1.VMNetwork
-	(*BackupRef)(nil),             // 27: berth.v1.BackupRef
-	(*VM)(nil),                    // 28: berth.v1.VM
-	(*VMSize)(nil),                // 29: berth.v1.VMSize
-	(*CopyFrame)(nil),             // 30: berth.v1.CopyFrame
+	(*VMMemory)(nil),              // 24: berth.v1.VMMemory
+	(*durationpb.Duration)(nil),   // 25: google.protobuf.Duration
+	(*VMDisk)(nil),                // 26: berth.v1.VMDisk
+	(*VMNetwork)(nil),             // 27: berth.v1.VMNetwork
+	(*BackupRef)(nil),             // 28: berth.v1.BackupRef
+	(*VM)(nil),                    // 29: berth.v1.VM
+	(*VMSize)(nil),                // 30: berth.v1.VMSize
+	(*CopyFrame)(nil),             // 31: berth.v1.CopyFrame
 }
 var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	2,  // 0: berth.v1.VMInfo.disks:type_name -> berth.v1.VMDiskInfo
@@ -2109,40 +2154,41 @@ var file_berth_v1_vm_api_proto_depIdxs = []int32{
 	1,  // 7: berth.v1.VMInfo.import_progress:type_name -> berth.v1.VMImportProgress
 	22, // 8: berth.v1.VMInfo.hardware:type_name -> berth.v1.VMHardware
 	23, // 9: berth.v1.VMInfo.restore:type_name -> berth.v1.RestoreStatus
-	20, // 10: berth.v1.VMImportProgress.update_time:type_name -> google.protobuf.Timestamp
-	24, // 11: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 12: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
-	24, // 13: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
-	25, // 14: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
-	18, // 15: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
-	26, // 16: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
-	19, // 17: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
-	27, // 18: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
-	28, // 19: berth.v1.ImportVMRequest.spec:type_name -> berth.v1.VM
-	21, // 20: berth.v1.ImportVMRequest.origin:type_name -> berth.v1.VMOrigin
-	17, // 21: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
-	29, // 22: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
-	4,  // 23: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
-	6,  // 24: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
-	7,  // 25: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
-	9,  // 26: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
-	10, // 27: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
-	11, // 28: berth.v1.VMService.ImportVM:input_type -> berth.v1.ImportVMRequest
-	13, // 29: berth.v1.VMService.UploadVMDisk:input_type -> berth.v1.UploadVMDiskRequest
-	15, // 30: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
-	5,  // 31: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
-	0,  // 32: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
-	8,  // 33: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
-	30, // 34: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
-	30, // 35: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
-	12, // 36: berth.v1.VMService.ImportVM:output_type -> berth.v1.ImportVMResponse
-	14, // 37: berth.v1.VMService.UploadVMDisk:output_type -> berth.v1.UploadVMDiskResponse
-	16, // 38: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
-	31, // [31:39] is the sub-list for method output_type
-	23, // [23:31] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	24, // 10: berth.v1.VMInfo.memory_use:type_name -> berth.v1.VMMemory
+	20, // 11: berth.v1.VMImportProgress.update_time:type_name -> google.protobuf.Timestamp
+	25, // 12: berth.v1.ListVMsRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 13: berth.v1.ListVMsResponse.vms:type_name -> berth.v1.VMInfo
+	25, // 14: berth.v1.GetVMRequest.wait:type_name -> google.protobuf.Duration
+	26, // 15: berth.v1.EditVMRequest.add_disks:type_name -> berth.v1.VMDisk
+	18, // 16: berth.v1.EditVMRequest.grow_disks:type_name -> berth.v1.EditVMRequest.GrowDisksEntry
+	27, // 17: berth.v1.EditVMRequest.set_networks:type_name -> berth.v1.VMNetwork
+	19, // 18: berth.v1.EditVMRequest.backup:type_name -> berth.v1.BackupPolicy
+	28, // 19: berth.v1.RestoreVMRequest.backup:type_name -> berth.v1.BackupRef
+	29, // 20: berth.v1.ImportVMRequest.spec:type_name -> berth.v1.VM
+	21, // 21: berth.v1.ImportVMRequest.origin:type_name -> berth.v1.VMOrigin
+	17, // 22: berth.v1.ListVMSizesResponse.sizes:type_name -> berth.v1.NamedVMSize
+	30, // 23: berth.v1.NamedVMSize.size:type_name -> berth.v1.VMSize
+	4,  // 24: berth.v1.VMService.ListVMs:input_type -> berth.v1.ListVMsRequest
+	6,  // 25: berth.v1.VMService.GetVM:input_type -> berth.v1.GetVMRequest
+	7,  // 26: berth.v1.VMService.EditVM:input_type -> berth.v1.EditVMRequest
+	9,  // 27: berth.v1.VMService.CloneVM:input_type -> berth.v1.CloneVMRequest
+	10, // 28: berth.v1.VMService.RestoreVM:input_type -> berth.v1.RestoreVMRequest
+	11, // 29: berth.v1.VMService.ImportVM:input_type -> berth.v1.ImportVMRequest
+	13, // 30: berth.v1.VMService.UploadVMDisk:input_type -> berth.v1.UploadVMDiskRequest
+	15, // 31: berth.v1.VMService.ListVMSizes:input_type -> berth.v1.ListVMSizesRequest
+	5,  // 32: berth.v1.VMService.ListVMs:output_type -> berth.v1.ListVMsResponse
+	0,  // 33: berth.v1.VMService.GetVM:output_type -> berth.v1.VMInfo
+	8,  // 34: berth.v1.VMService.EditVM:output_type -> berth.v1.EditVMResponse
+	31, // 35: berth.v1.VMService.CloneVM:output_type -> berth.v1.CopyFrame
+	31, // 36: berth.v1.VMService.RestoreVM:output_type -> berth.v1.CopyFrame
+	12, // 37: berth.v1.VMService.ImportVM:output_type -> berth.v1.ImportVMResponse
+	14, // 38: berth.v1.VMService.UploadVMDisk:output_type -> berth.v1.UploadVMDiskResponse
+	16, // 39: berth.v1.VMService.ListVMSizes:output_type -> berth.v1.ListVMSizesResponse
+	32, // [32:40] is the sub-list for method output_type
+	24, // [24:32] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_vm_api_proto_init() }
@@ -2151,6 +2197,7 @@ func file_berth_v1_vm_api_proto_init() {
 		return
 	}
 	file_berth_v1_backup_proto_init()
+	file_berth_v1_overcommit_proto_init()
 	file_berth_v1_restore_status_proto_init()
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_storage_proto_init()
