@@ -1,6 +1,8 @@
 package api
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -22,6 +24,7 @@ func (a *API) summaryOf(view *state.View, job *berthv1.Job) *berthv1.JobSummary 
 		Groups:         groups,
 		Health:         health,
 		Owner:          job.GetOwner(),
+		Services:       declaredServices(job),
 		Parent:         job.GetParent(),
 		Scheduled:      job.GetSchedule() != nil,
 		NextScheduled:  nextScheduled(job),
@@ -37,6 +40,17 @@ func (a *API) summaryOf(view *state.View, job *berthv1.Job) *berthv1.JobSummary 
 		sum.DisksUntil, sum.Disks = timestamppb.New(until), uint32(disks)
 	}
 	return sum
+}
+
+// declaredServices returns the sorted names of a job's services.
+func declaredServices(job *berthv1.Job) (names []string) {
+	for _, g := range job.GetGroups() {
+		for _, s := range g.GetServices() {
+			names = append(names, s.GetName())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // groupsOf counts the allocations of a job's groups, in the order of the spec.
