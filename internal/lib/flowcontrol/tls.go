@@ -103,7 +103,9 @@ type recordConn struct {
 	mu    sync.Mutex // also orders the records that the reader writes, such as alerts
 	batch []byte     // nil between batches
 
-	busy   bool   // the last system call has read about a record or more
+	// busy is set if the last system call has filled its buffer. After a shorter read the socket is empty, and the
+	// next read may block for long, so it must not hold a large buffer.
+	busy   bool
 	buffer []byte // holds unread
 	unread []byte
 }
@@ -137,12 +139,12 @@ func (c *recordConn) Read(p []byte) (n int, err error) {
 	if len(c.unread) == 0 {
 		if !c.busy {
 			n, err = c.Conn.Read(p)
-			c.busy = n >= recordSize
+			c.busy = n == len(p)
 			return n, err
 		}
 		c.buffer = *bulkPool{}.Get(readBatch)
 		n, err = c.Conn.Read(c.buffer)
-		c.unread, c.busy = c.buffer[:n], n >= recordSize
+		c.unread, c.busy = c.buffer[:n], n == len(c.buffer)
 	}
 	n = copy(p, c.unread)
 	if c.unread = c.unread[n:]; len(c.unread) > 0 {

@@ -71,6 +71,22 @@ func TestRecordsShareSystemCalls(t *testing.T) {
 	}
 }
 
+func TestBlockedReadHoldsNoBuffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := net.Pipe()
+		defer a.Close()
+		client, server := handshake(t, a, b)
+		go io.Copy(io.Discard, server)
+		if _, err := client.Write(make([]byte, writeBuffer)); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if server.(*batchingConn).records.buffer != nil {
+			t.Error("a connection keeps its read buffer while it waits after bulk data")
+		}
+	})
+}
+
 func TestCloseInterruptsBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := net.Pipe()

@@ -13,14 +13,6 @@ import (
 // DieWithParent returns attributes with which a child is killed when the thread that started it exits.
 func DieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
-// GrowPipe enlarges a pipe's buffer to the default of fs.pipe-max-size, so that its processes wait for each other less often.
-// It ignores errors, because a smaller pipe is only slower.
-func GrowPipe(pipe syscall.Conn) {
-	if conn, err := pipe.SyscallConn(); err == nil {
-		_ = conn.Control(func(fd uintptr) { _, _ = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, 1<<20) })
-	}
-}
-
 // Locked reports whether another open file holds a lock on a byte of f.
 func Locked(f *os.File, offset int64) bool {
 	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: offset, Len: 1}

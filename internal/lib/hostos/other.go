@@ -11,9 +11,6 @@ import (
 // DieWithParent returns nil, because only Linux has a parent death signal.
 func DieWithParent() *syscall.SysProcAttr { return nil }
 
-// GrowPipe does nothing, because only Linux can resize a pipe.
-func GrowPipe(syscall.Conn) {}
-
 // Locked returns false, because it looks for the open file description locks of Linux.
 func Locked(*os.File, int64) bool { return false }
 

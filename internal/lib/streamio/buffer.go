@@ -8,6 +8,8 @@ import (
 const (
 	// MaxChunk is the most data that one message of a stream carries.
 	MaxChunk = 256 << 10
+	// MaxPipe is the default of fs.pipe-max-size, up to which any user can grow a pipe.
+	MaxPipe = 1 << 20
 	// firstChunk is the size of a Buffer that no read has filled yet.
 	firstChunk = 16 << 10
 )
@@ -27,7 +29,7 @@ func (b *Buffer) Read(r io.Reader) ([]byte, error) {
 		b.data = make([]byte, firstChunk)
 	case b.filled && len(b.data) < MaxChunk:
 		b.data = make([]byte, MaxChunk)
-		enlargePipe(r)
+		GrowPipe(r, MaxChunk)
 	}
 	n, err := r.Read(b.data)
 	b.filled = n == len(b.data)
@@ -41,7 +43,7 @@ func Copy(w io.Writer, r io.Reader) (written int64, err error) {
 		data, readErr := buf.Read(r)
 		if len(data) > firstChunk && !enlarged {
 			enlarged = true
-			enlargePipe(w)
+			GrowPipe(w, MaxChunk)
 		}
 		if len(data) > 0 {
 			n, err := w.Write(data)

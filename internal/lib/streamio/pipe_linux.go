@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// enlargePipe lets a pipe hold MaxChunk bytes, if the user's limits allow that. It ignores other streams.
-func enlargePipe(stream any) {
+// GrowPipe lets a pipe hold size bytes, so that its processes wait for each other less often. It ignores other
+// streams, and errors, because a smaller pipe is only slower.
+func GrowPipe(stream any, size int) {
 	file, ok := stream.(syscall.Conn)
 	if !ok {
 		return
@@ -17,8 +18,8 @@ func enlargePipe(stream any) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		if size, err := unix.FcntlInt(fd, unix.F_GETPIPE_SZ, 0); err == nil && size < MaxChunk {
-			_, _ = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, MaxChunk)
+		if current, err := unix.FcntlInt(fd, unix.F_GETPIPE_SZ, 0); err == nil && current < size {
+			_, _ = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, size)
 		}
 	})
 }

@@ -2,5 +2,5 @@
 
 package streamio
 
-// enlargePipe does nothing, because only Linux can resize a pipe.
-func enlargePipe(any) {}
+// GrowPipe does nothing, because only Linux can resize a pipe.
+func GrowPipe(any, int) {}

@@ -20,12 +20,12 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/lib/distro"
 	"github.com/berthd/berth/internal/lib/hostos"
+	"github.com/berthd/berth/internal/lib/streamio"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -62,7 +62,7 @@ type Repository struct {
 	env   []string
 	// cacheDir is "" if nothing is cached.
 	cacheDir string
-	// cacheKey protects the cached checksums of disks and records of snapshots.
+	// cacheKey protects the cached records of snapshots.
 	cacheKey []byte
 	// recordSalt is the process's secret part of the key of those records.
 	recordSalt string
@@ -188,7 +188,7 @@ func runWithInput(ctx context.Context, cmd *exec.Cmd, feed func(context.Context,
 	}
 	pipe, err := cmd.StdinPipe()
 	if err == nil {
-		hostos.GrowPipe(cmd.Stdin.(*os.File))
+		streamio.GrowPipe(cmd.Stdin, streamio.MaxPipe)
 		err = cmd.Start()
 	}
 	if err != nil {
@@ -222,9 +222,7 @@ type bulkOutput struct{ io.Writer }
 
 // ReadFrom is called by package exec with the command's pipe, which would otherwise pass 32 KiB at a time.
 func (w bulkOutput) ReadFrom(pipe io.Reader) (int64, error) {
-	if file, ok := pipe.(syscall.Conn); ok {
-		hostos.GrowPipe(file)
-	}
+	streamio.GrowPipe(pipe, streamio.MaxPipe)
 	return io.CopyBuffer(w.Writer, struct{ io.Reader }{pipe}, make([]byte, maxExtent))
 }
 

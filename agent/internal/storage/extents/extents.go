@@ -14,7 +14,7 @@ import (
 	"os"
 
 	"github.com/berthd/berth/agent/internal/storage"
-	"github.com/berthd/berth/internal/lib/hostos"
+	"github.com/berthd/berth/internal/lib/streamio"
 )
 
 // MaxChunk is the size of the aligned chunks in which data is read.
@@ -36,7 +36,7 @@ func ReadRange(ctx context.Context, path string, from, size int64, emit func(off
 		return err
 	}
 	defer r.Close() // the child's next write fails
-	hostos.GrowPipe(r)
+	streamio.GrowPipe(r, streamio.MaxPipe)
 	cmd, done := child(ctx, "read", path, from, size), make(chan error, 1)
 	cmd.Stdout = w
 	go func() {
@@ -89,7 +89,7 @@ func feed(ctx context.Context, mode, path string, size int64, next source) error
 	if err != nil {
 		return err
 	}
-	hostos.GrowPipe(r)
+	streamio.GrowPipe(r, streamio.MaxPipe)
 	cmd.Stdin = r
 	done := make(chan error, 1)
 	go func() {
