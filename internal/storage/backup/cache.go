@@ -44,7 +44,9 @@ func (r *Repository) useCache() (dir string, release func()) {
 }
 
 // TrimCache removes restic's unused metadata from a cache directory, except that of the namespaces in keep.
+// It also removes the checksums of earlier releases.
 func TrimCache(cacheDir string, keep map[string]bool) {
+	removeUnsafeSums(cacheDir)
 	entries, _ := os.ReadDir(cacheDir) // missing before the first backup
 	for _, e := range entries {
 		dir := filepath.Join(cacheDir, e.Name())

@@ -20,7 +20,7 @@ func wantCached(t *testing.T, dir, want string) {
 func TestTrimCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		for _, name := range []string{strings.Repeat("a", 64), "berth-metadata-left.old", "photos", "blocks", "berth-metadata-busy", "berth-metadata-gone", "berth-metadata-local"} {
+		for _, name := range []string{strings.Repeat("a", 64), "berth-metadata-left.old", "photos", "checksums", "berth-metadata-busy", "berth-metadata-gone", "berth-metadata-local"} {
 			must(t, os.MkdirAll(filepath.Join(dir, name, "data"), 0o700))
 			must(t, os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Now()))
 		}
@@ -34,10 +34,10 @@ func TestTrimCache(t *testing.T) {
 		_, releaseFirst := busy.useCache()
 		_, releaseSecond := busy.useCache()
 		releaseFirst()
-		trimAfter(time.Hour, "berth-metadata-busy berth-metadata-local blocks photos")
+		trimAfter(time.Hour, "berth-metadata-busy berth-metadata-local checksums photos")
 		releaseSecond()
-		trimAfter(cacheGrace, "berth-metadata-busy berth-metadata-local blocks photos")
-		trimAfter(time.Second, "berth-metadata-local blocks photos")
+		trimAfter(cacheGrace, "berth-metadata-busy berth-metadata-local checksums photos")
+		trimAfter(time.Second, "berth-metadata-local checksums photos")
 	})
 }
 
@@ -48,9 +48,9 @@ func TestBackupAfterTrimCache(t *testing.T) {
 	for seed := range byte(2) {
 		_, err := r.SaveVolume(t.Context(), volume("1", 0), disk(random(seed, 1<<20)))
 		must(t, err)
-		wantCached(t, r.cacheDir, "berth-metadata-default blocks")
+		wantCached(t, r.cacheDir, "berth-metadata-default checksums")
 		must(t, os.Chtimes(filepath.Join(r.cacheDir, "berth-metadata-default"), time.Time{}, time.Now().Add(-time.Hour)))
 		TrimCache(r.cacheDir, nil)
-		wantCached(t, r.cacheDir, "blocks")
+		wantCached(t, r.cacheDir, "checksums")
 	}
 }

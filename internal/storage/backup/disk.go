@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"math"
@@ -148,7 +149,7 @@ func (l links) chain(s Snapshot) []Snapshot {
 	return chain
 }
 
-// saveDisk backs up a disk, and adds its link and parent to labels.
+// saveDisk backs up a disk, and adds its link, its parent and the key of its checksums to labels.
 func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, earlier []Snapshot, policy *berthv1.BackupPolicy) (id string, added uint64, err error) {
 	path := r.sumsPath(labels[labelID])
 	old, _ := os.Open(path) // without it, the backup is full
@@ -157,16 +158,17 @@ func (r *Repository) saveDisk(ctx context.Context, labels Labels, c Content, ear
 	// Backups from other nodes may follow the one that the checksums describe.
 	summed := slices.IndexFunc(earlier, func(s Snapshot) bool { return s.Labels[labelLink] == parent })
 	plan := planDisk(earlier[:summed+1], c.SizeMiB, policy, time.Now())
+	labels[labelLink], labels[labelSumsKey] = plan.Link, rand.Text()
 	// After that many changes, a chain would take much longer to restore than a full backup.
-	if labels[labelLink] = plan.Link; changed < c.SizeMiB<<20/2 && parent != "" && plan.Parent == parent {
-		labels[labelParent] = parent
+	if changed < c.SizeMiB<<20/2 && parent != "" && plan.Parent == parent && earlier[summed].Labels[labelSumsKey] != "" {
+		labels[labelParent], labels[labelSumsKey] = parent, earlier[summed].Labels[labelSumsKey]
 	}
 	full := labels[labelParent] == ""
 	var d *differ
 	defer func() { d.close() }()
 	id, added, err = r.saveBlocks(ctx, labels, c.SizeMiB, c.Sparse, func(ctx context.Context, put putBlock) error {
 		d.close() // of an attempt that found the repository locked
-		d = newDiffer(io.NewSectionReader(old, 0, math.MaxInt64), path, r.cacheKey)
+		d = newDiffer(io.NewSectionReader(old, 0, math.MaxInt64), path, []byte(labels[labelSumsKey]))
 		read := func(put putBlock) error {
 			return c.Disk(ctx, func(offset int64, data []byte) error { return splitBlocks(offset, data, put) })
 		}

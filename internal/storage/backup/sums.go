@@ -18,14 +18,19 @@ import (
 )
 
 // A node caches the checksums of the blocks in each disk's last backup. The file ends with the number of
-// bytes that have changed since the full backup, and the backup's link. The checksums are keyed with the
-// repository's password, so they reveal nothing about an encrypted disk.
+// bytes that have changed since the full backup, and the backup's link. The checksums are keyed with a random
+// label of the backup, which only the repository stores. They therefore reveal nothing about an encrypted disk,
+// and cannot confirm a guess of the password.
 //
 // The cache is only an optimization: a missing or damaged checksum makes its block count as changed.
 
 const (
 	sumSize = 16
-	sumsDir = "blocks"
+	sumsDir = "checksums"
+	// unsafeSumsDir has the checksums of agents below feature level 5, which were keyed with the password.
+	unsafeSumsDir = "blocks"
+	// labelSumsKey is the key of a backup's checksums. All backups of a chain have the same one.
+	labelSumsKey = "sums-key"
 	// sumsTTL is how long the checksums of a disk that is no longer backed up from this node are kept.
 	sumsTTL = 40 * 24 * time.Hour
 )
@@ -41,6 +46,13 @@ func (r *Repository) sumsPath(volumeID string) string {
 // EvictCache removes a volume's checksums from a cache directory.
 func EvictCache(cacheDir, volumeID string) {
 	evict(filepath.Join(cacheDir, sumsDir), func(info os.FileInfo) bool { return strings.HasPrefix(info.Name(), volumeID+".") })
+}
+
+// removeUnsafeSums removes unsafeSumsDir. The next backup of each of those disks is full.
+func removeUnsafeSums(cacheDir string) {
+	dir := filepath.Join(cacheDir, unsafeSumsDir)
+	evict(dir, func(info os.FileInfo) bool { return info.Mode().IsRegular() })
+	_ = os.Remove(dir) // usually missing
 }
 
 func evict(dir string, match func(os.FileInfo) bool) {
