@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 	"github.com/berthd/berth/server/internal/storage/volumes"
 )
@@ -27,7 +28,7 @@ func ownersInBin(view *state.View, namespace string) map[string]*volumerules.Del
 
 // deletedVolumes returns the volumes in the recycle bin, with the names of their deleted VMs.
 func deletedVolumes(view *state.View, namespace string) []*berthv1.Volume {
-	all, owners := slices.DeleteFunc(volumes.Bin(view, namespace), volumerules.DefinitionOnly), ownersInBin(view, namespace)
+	all, owners := slices.DeleteFunc(volumes.Bin(view, namespace), footprint.DefinitionOnly), ownersInBin(view, namespace)
 	for i, v := range all {
 		if vm := owners[v.GetState().GetId()]; vm != nil {
 			all[i] = proto.CloneOf(v)
@@ -44,7 +45,7 @@ func binItems(view *state.View, namespace string) (items []*berthv1.RetainedDisk
 		switch vm := owners[v.GetState().GetId()]; {
 		case vm != nil && vm.Holder == v:
 			items = append(items, retainedVM(view, vm))
-		case vm == nil && !volumerules.DefinitionOnly(v):
+		case vm == nil && !footprint.DefinitionOnly(v):
 			items = append(items, retainedVolume(v))
 		}
 	}
@@ -58,18 +59,18 @@ func retainedVolume(v *berthv1.Volume) *berthv1.RetainedDisk {
 	}
 	return &berthv1.RetainedDisk{
 		Id: x.GetId(), Namespace: v.GetNamespace(), Volume: volumerules.Name(v), Pool: x.GetPool(), NodeId: v.GetNodeId(), NodeName: v.GetNodeName(),
-		Reason: reason, Bytes: volumerules.Footprint(v) << 20, CreateTime: v.GetCreateTime(), DeleteTime: x.GetDeleteTime(), ExpireTime: x.GetExpireTime(),
+		Reason: reason, Bytes: footprint.Charge(v) << 20, CreateTime: v.GetCreateTime(), DeleteTime: x.GetDeleteTime(), ExpireTime: x.GetExpireTime(),
 	}
 }
 
 func retainedVM(view *state.View, vm *volumerules.DeletedVM) *berthv1.RetainedDisk {
 	d := retainedVolume(vm.Holder)
 	d.Vm, d.Bytes, d.CreateTime, d.Reason = vm.Resource.GetName(), 0, vm.Resource.GetCreateTime(), "the VM was deleted"
-	if volumerules.DefinitionOnly(vm.Holder) {
+	if footprint.DefinitionOnly(vm.Holder) {
 		d.Volume = ""
 	}
 	for _, v := range vm.Volumes(view) {
-		d.Volumes, d.Bytes = append(d.Volumes, volumerules.Name(v)), d.GetBytes()+volumerules.Footprint(v)<<20
+		d.Volumes, d.Bytes = append(d.Volumes, volumerules.Name(v)), d.GetBytes()+footprint.Charge(v)<<20
 		d.NodeId, d.NodeName = cmp.Or(d.GetNodeId(), v.GetNodeId()), cmp.Or(d.GetNodeName(), v.GetNodeName())
 	}
 	return d

@@ -21,6 +21,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -55,10 +56,10 @@ func (s *service) keepDefinition(ctx context.Context, d definition) error {
 		return err
 	}
 	holder.State.DeletedVm = encoded
-	if view.FeatureLevel() < anyDefinitionLevel && (proto.Size(holder) > maxOldRecord || volumerules.DefinitionOnly(holder)) {
+	if view.FeatureLevel() < anyDefinitionLevel && (proto.Size(holder) > maxOldRecord || footprint.DefinitionOnly(holder)) {
 		return controllers.Waiting("the recycle bin can hold this VM once all servers are upgraded")
 	}
-	if volumerules.DefinitionOnly(holder) { // a real volume is checked when it moves to the recycle bin
+	if footprint.DefinitionOnly(holder) { // a real volume is checked when it moves to the recycle bin
 		if err := volumerules.CheckBinLimit(view, holder); err != nil {
 			return err
 		}
@@ -98,7 +99,7 @@ func (d definition) definitionRecord() *berthv1.Volume {
 
 // dropDefinition removes the definitionRecord of a recovered VM. A real volume loses the definition when the VM takes it.
 func (c creation) dropDefinition(ctx context.Context, holder *berthv1.Volume) {
-	if !volumerules.DefinitionOnly(holder) {
+	if !footprint.DefinitionOnly(holder) {
 		return
 	}
 	err := controllers.Commit(ctx, c.Proposer, func(e *berthv1.LogEntry) {

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -65,7 +66,7 @@ func (a *applier) replacePoolVolume(stored, next *berthv1.Volume) {
 		}))
 	}
 	before, after := slices.Collect(volumerules.Places(stored)), slices.Collect(volumerules.Places(next))
-	if slices.Equal(before, after) && volumerules.Size(stored) == volumerules.Size(next) && volumerules.Footprint(stored) == volumerules.Footprint(next) {
+	if slices.Equal(before, after) && footprint.Size(stored) == footprint.Size(next) && footprint.Charge(stored) == footprint.Charge(next) {
 		return
 	}
 	for _, place := range append(before, after...) {

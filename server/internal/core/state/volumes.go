@@ -167,6 +167,7 @@ func (tx *Tx) indexVolume(before, after *berthv1.Volume) {
 	volumesInVMOperation.setMember(tx, v, after.GetState().GetOperation().GetVm() != nil)
 	nodelessVolumes.setMember(tx, v, after.GetNodeId() != "" && tx.tables.Node(after.GetNodeId()) == nil)
 	relink(volumesByBase, tx, baseKeys, before, after)
+	relink(deletedVMsByVolume, tx, deletedVMKeys, before, after)
 	relink(volumesByDirectory, tx, directoryKeys, before, after)
 	tx.retotal(totalsOfVolume(before), totalsOfVolume(after))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/usage"
 	"github.com/berthd/berth/server/internal/history/journal"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -147,7 +148,7 @@ func (l *ledger) changeItem(before, after proto.Message) {
 				l.open(o) // another user may be charged now
 			}
 		case *berthv1.Volume:
-			if size := volumerules.Footprint(m); size > 0 && volumerules.InstanceOf(m) == nil { // an instance is charged by its grant
+			if size := footprint.Charge(m); size > 0 && volumerules.InstanceOf(m) == nil { // an instance is charged by its grant
 				a := l.open(object{m.GetNamespace(), KindVolume, m.GetName()})
 				a.created = m.GetCreateRevision()
 				if a.add(amount{storageMiB: int64(size)}, sign); !volumerules.Deleted(m) {

@@ -4,12 +4,13 @@ import (
 	"cmp"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 func (b *batch) describeVolume(before, after *berthv1.Volume) {
 	v := cmp.Or(after, before)
-	if v.GetType() == berthv1.VolumeHost || volumerules.DefinitionOnly(v) {
+	if v.GetType() == berthv1.VolumeHost || footprint.DefinitionOnly(v) {
 		return
 	}
 	s := subject{b: b, object: object{v.GetNamespace(), KindVolume, volumerules.Name(v)}}

@@ -3,17 +3,18 @@ package volumerules
 import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
-// MaxDeleted limits the volumes in a namespace's recycle bin and, separately, its DefinitionOnly records.
+// MaxDeleted limits the volumes in a namespace's recycle bin and, separately, its footprint.DefinitionOnly records.
 const MaxDeleted = 1000
 
 // CheckBinLimit returns an error if the recycle bin cannot hold another record like v.
 func CheckBinLimit(s State, v *berthv1.Volume) error {
 	switch {
-	case s.RecycledCount(v.GetNamespace(), DefinitionOnly(v)) < MaxDeleted:
+	case s.RecycledCount(v.GetNamespace(), footprint.DefinitionOnly(v)) < MaxDeleted:
 		return nil
-	case DefinitionOnly(v):
+	case footprint.DefinitionOnly(v):
 		return problem.New(problem.Exhausted, "name", "the recycle bin of namespace %q has reached its limit of %d VMs without volumes", v.GetNamespace(), MaxDeleted).
 			WithRemedy("remove some with %s", problem.Command("berth recycle delete"))
 	}

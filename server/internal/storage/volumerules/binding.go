@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // Claimant is an instance that is about to be placed.
@@ -146,7 +147,7 @@ func (b *Binding) locate(c *Claimant, template *berthv1.VolumeSpec) {
 }
 
 func (b *Binding) checkGrowth() error {
-	if b.spec.GetSizeMib() <= Size(b.Volume) {
+	if b.spec.GetSizeMib() <= footprint.Size(b.Volume) {
 		return nil
 	}
 	next := proto.CloneOf(b.Volume)
@@ -279,7 +280,7 @@ func (b *Binding) Record(allocID string, node *berthv1.Node) *berthv1.Volume {
 		}
 		id := sha256.Sum256([]byte(allocID + b.Grant.GetName()))
 		v = New(b.Grant.GetNamespace(), b.Grant.GetName(), fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:16]), b.spec, home)
-		v.State.RestoreUnresolved = b.spec.GetRestore() != "" && b.s.FeatureLevel() >= AccountingLevel
+		v.State.RestoreUnresolved = b.spec.GetRestore() != "" && b.s.FeatureLevel() >= footprint.AccountingLevel
 	} else {
 		SetSpec(v, b.spec)
 	}
@@ -292,7 +293,7 @@ func (b *Binding) Record(allocID string, node *berthv1.Node) *berthv1.Volume {
 	}
 	slices.Sort(nodes)
 	v.State.ClaimNodes = slices.Compact(nodes)
-	v.State.UsedSinceRestore = v.GetSpec().GetRestore() != "" && b.s.FeatureLevel() >= AccountingLevel
+	v.State.UsedSinceRestore = v.GetSpec().GetRestore() != "" && b.s.FeatureLevel() >= footprint.AccountingLevel
 	return v
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/internal/security/tenancy"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // The kinds of content.
@@ -65,7 +66,7 @@ func InheritFromClone(s State, namespace string, spec *berthv1.VolumeSpec) (*ber
 	if err != nil {
 		return nil, err
 	}
-	size, from := cmp.Or(SnapshotOf(source, snapshot).GetSizeMib(), Size(source)), source.GetSpec()
+	size, from := cmp.Or(SnapshotOf(source, snapshot).GetSizeMib(), footprint.Size(source)), source.GetSpec()
 	spec.Pool, spec.SizeMib, spec.Content = cmp.Or(spec.GetPool(), source.GetState().GetPool()), cmp.Or(spec.GetSizeMib(), size), cmp.Or(spec.GetContent(), from.GetContent())
 	switch {
 	case spec.GetPool() != source.GetState().GetPool():
@@ -186,7 +187,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 	if InstanceOf(next) != nil {
 		return checkInstanceChange(s, stored, next)
 	}
-	if Size(next) > Size(stored) {
+	if footprint.Size(next) > footprint.Size(stored) {
 		s = withoutExcess(s, stored)
 	}
 	place, mib := PlaceOf(next), requested(stored, next)
@@ -198,7 +199,7 @@ func CheckChange(s State, stored, next *berthv1.Volume) error {
 		return err
 	}
 	if move := next.GetState().GetMove(); move != nil && stored.GetState().GetMove() == nil {
-		place, mib = PlaceOfCopy(move), spaceToMove(next, Size(next))
+		place, mib = PlaceOfCopy(move), spaceToMove(next, footprint.Size(next))
 	}
 	if mib == 0 {
 		return nil
@@ -242,7 +243,7 @@ func strandedRemedy(s State, namespace string) string {
 	for v := range s.Volumes(namespace) {
 		switch node := s.Node(v.GetNodeId()); {
 		case v.GetNodeId() == "" || v.GetSpec() == nil || InstanceOf(v) != nil || !Silent(node) || s.VolumeLost(v):
-		case node != nil && s.FeatureLevel() >= AccountingLevel:
+		case node != nil && s.FeatureLevel() >= footprint.AccountingLevel:
 			return fmt.Sprintf("volume %s is on node %s, which is %s: if the node is lost, berth node remove %s frees its quota; otherwise ",
 				Name(v), node.GetName(), node.GetStatus(), node.GetId())
 		default:

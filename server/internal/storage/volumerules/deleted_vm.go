@@ -1,7 +1,6 @@
 package volumerules
 
 import (
-	"bytes"
 	"iter"
 	"slices"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/berthd/berth/internal/vm/vmkind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // DeletedVM is a VM in the recycle bin (docs/develop/design/workloads.md). Its volumes are restored, destroyed and expire together.
@@ -24,25 +22,23 @@ type DeletedVM struct {
 
 // DeletedVMs returns the deleted VMs of a namespace, or of all if it is empty, oldest first. The result includes
 // those whose volumes are still moving to the recycle bin.
-func DeletedVMs(s State, namespace string) []*DeletedVM { return DeletedVMsWithID(s, namespace, "") }
+func DeletedVMs(s State, namespace string) []*DeletedVM { return deletedVMsAmong(s.Volumes(namespace)) }
 
-// DeletedVMsWithID is like DeletedVMs, but omits the VMs whose records lack an ID, of the VM or of a volume. It does
-// not decode those, so a lookup among many is cheap. The caller must check where the ID occurs.
+// DeletedVMsWithID is like DeletedVMs, for the VMs that have an ID among their RecordIDs.
 func DeletedVMsWithID(s State, namespace, id string) []*DeletedVM {
-	return deletedVMsAmong(s.Volumes(namespace), id)
+	return deletedVMsAmong(s.DeletedVMHolders(namespace, id))
 }
 
 // DeletedVMsNamed is like DeletedVMs, for the VMs that had a name.
 func DeletedVMsNamed(s State, namespace, name string) []*DeletedVM {
-	all := deletedVMsAmong(s.VolumesWithPrefix(namespace, name+"."), "")
+	all := deletedVMsAmong(s.VolumesWithPrefix(namespace, name+"."))
 	return slices.DeleteFunc(all, func(vm *DeletedVM) bool { return vm.Resource.GetName() != name })
 }
 
-func deletedVMsAmong(volumes iter.Seq[*berthv1.Volume], id string) (all []*DeletedVM) {
-	wanted := []byte(id)
+func deletedVMsAmong(volumes iter.Seq[*berthv1.Volume]) (all []*DeletedVM) {
 	for v := range volumes {
 		encoded := v.GetState().GetDeletedVm()
-		if encoded == nil || v.GetStatus() == berthv1.Volume_deleting || v.GetState().GetId() != id && !bytes.Contains(encoded, wanted) {
+		if encoded == nil || v.GetStatus() == berthv1.Volume_deleting {
 			continue
 		}
 		if r := new(berthv1.Resource); proto.Unmarshal(encoded, r) == nil {
@@ -63,16 +59,11 @@ func DeletedVMOf(s State, v *berthv1.Volume) *DeletedVM {
 	if !Deleted(v) {
 		return nil
 	}
-	for _, vm := range DeletedVMsWithID(s, v.GetNamespace(), v.GetState().GetId()) {
-		if slices.Contains(vm.RecordIDs(), v.GetState().GetId()) {
-			return vm
-		}
+	if vms := DeletedVMsWithID(s, v.GetNamespace(), v.GetState().GetId()); len(vms) > 0 {
+		return vms[0]
 	}
 	return nil
 }
-
-// DefinitionOnly is footprint.DefinitionOnly.
-func DefinitionOnly(v *berthv1.Volume) bool { return footprint.DefinitionOnly(v) }
 
 // Disown removes a volume's ID from the definition that holder stores, if it stores one.
 func Disown(holder *berthv1.Volume, id string) (err error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -105,7 +106,7 @@ func deleted(v *berthv1.Volume) { v.Name, v.State.DeleteTime = BinName(v), times
 
 func snapshot(name string, usedMiB uint64) volumeEdit {
 	return func(v *berthv1.Volume) {
-		v.State.Snapshots = append(v.State.Snapshots, &berthv1.VolumeSnapshot{Name: name, SizeMib: Size(v), UsedMib: usedMiB})
+		v.State.Snapshots = append(v.State.Snapshots, &berthv1.VolumeSnapshot{Name: name, SizeMib: footprint.Size(v), UsedMib: usedMiB})
 	}
 }
 

@@ -9,18 +9,12 @@ import (
 	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
-// AccountingLevel is footprint.AccountingLevel.
-const AccountingLevel = footprint.AccountingLevel
-
-// Footprint returns the space with which a volume counts against quotas.
-func Footprint(v *berthv1.Volume) uint64 { return footprint.Charge(v) }
-
 // requested returns the space that a change asks for. The measured size of a snapshot is not a request:
 // the snapshot exists, so it is recorded even if it exceeds a limit.
 func requested(stored, next *berthv1.Volume) uint64 {
 	increase := func(from, to uint64) uint64 { return to - min(to, from) }
 	before, after := stored.GetState(), next.GetState()
-	return increase(Size(stored), Size(next)) + increase(before.GetCopyMib(), after.GetCopyMib()) +
+	return increase(footprint.Size(stored), footprint.Size(next)) + increase(before.GetCopyMib(), after.GetCopyMib()) +
 		increase(before.GetOperation().GetReservedMib(), after.GetOperation().GetReservedMib())
 }
 
@@ -78,7 +72,7 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 				return
 			}
 		}
-		if s.FeatureLevel() < AccountingLevel {
+		if s.FeatureLevel() < footprint.AccountingLevel {
 			return
 		}
 		// Agents of feature level 4 report such disks with their node.

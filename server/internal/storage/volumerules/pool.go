@@ -104,9 +104,6 @@ func Places(v *berthv1.Volume) iter.Seq[Place] {
 	}
 }
 
-// Size returns the space that a volume, which may be nil, is entitled to.
-func Size(v *berthv1.Volume) uint64 { return footprint.Size(v) }
-
 // Space computes the free capacity of a pool.
 type Space struct {
 	Pool

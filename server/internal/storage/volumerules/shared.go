@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 )
 
 // A shared volume is a directory of a network filesystem (docs/develop/design/storage.md). Its claims may be on any nodes,
@@ -83,9 +84,9 @@ func SizeWarning(s State, v *berthv1.Volume, usedMiB uint64) string {
 	case storagekind.Oversize(v) && IsDirectory(v):
 		return "the volume " + storagekind.OversizeReason(v)
 	case storagekind.Oversize(v):
-		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), Size(v), storagekind.OversizeReason(v)) + OldWriters(s, v)
-	case v.GetSpec().GetShared() && usedMiB > Size(v):
-		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, Size(v))
+		return fmt.Sprintf("the volume holds %d MiB in a size of %d MiB, and %s", v.GetState().GetOversizeMib(), footprint.Size(v), storagekind.OversizeReason(v)) + OldWriters(s, v)
+	case v.GetSpec().GetShared() && usedMiB > footprint.Size(v):
+		return fmt.Sprintf("the volume holds %d MiB, which exceeds its size of %d MiB; delete files, or grow it", usedMiB, footprint.Size(v))
 	}
 	return ""
 }

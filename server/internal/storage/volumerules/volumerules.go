@@ -46,6 +46,7 @@ type State interface {
 	VolumesNamed(namespace, name string) iter.Seq[*berthv1.Volume]
 	VolumesWithPrefix(namespace, prefix string) iter.Seq[*berthv1.Volume]
 	VolumesWithID(id string) iter.Seq[*berthv1.Volume]
+	DeletedVMHolders(namespace, volumeID string) iter.Seq[*berthv1.Volume]
 	InstanceVolumes(namespace string) iter.Seq[*berthv1.Volume]
 	VolumeLost(v *berthv1.Volume) bool
 	ProvisionedMiB(pool, nodeID string) uint64

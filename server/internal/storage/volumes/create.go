@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -321,7 +322,7 @@ func Bin(view *state.View, namespace string) []*berthv1.Volume {
 // FindDeleted returns the newest volume in the recycle bin that has a name, and an ID with a prefix.
 func FindDeleted(view *state.View, namespace, name, idPrefix string) (*berthv1.Volume, error) {
 	for _, v := range slices.Backward(Bin(view, namespace)) {
-		if volumerules.Name(v) == name && !volumerules.DefinitionOnly(v) && strings.HasPrefix(v.GetState().GetId(), idPrefix) {
+		if volumerules.Name(v) == name && !footprint.DefinitionOnly(v) && strings.HasPrefix(v.GetState().GetId(), idPrefix) {
 			return v, nil
 		}
 	}
@@ -366,7 +367,7 @@ func (m *Manager) Restore(ctx context.Context, v *berthv1.Volume, name string, f
 func (m *Manager) disown(ctx context.Context, v *berthv1.Volume) error {
 	id := v.GetState().GetId()
 	for _, vm := range volumerules.DeletedVMsWithID(m.cfg.Store.View(), v.GetNamespace(), id) {
-		if vm.ID() == id || !slices.Contains(vm.RecordIDs(), id) {
+		if vm.ID() == id {
 			continue
 		}
 		_, err := m.update(ctx, vm.Holder, func(_ *state.View, next *berthv1.Volume) error { return volumerules.Disown(next, id) })

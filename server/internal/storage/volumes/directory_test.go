@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -65,7 +66,7 @@ func TestDirectoryIsRestrictedWhenItGrowsPastTheQuota(t *testing.T) {
 					return &answered{frames: []*berthv1.StreamFrame{{Body: &berthv1.StreamFrame_Volume{Volume: result}}}}, nil
 				}
 				f.Stat(t.Context(), f.volumes()[0])
-				if v := f.volumes()[0]; stopped != s.stopped || storagekind.Oversize(v) != s.stopped || volumerules.Footprint(v) != v.GetState().GetChargedMib() {
+				if v := f.volumes()[0]; stopped != s.stopped || storagekind.Oversize(v) != s.stopped || footprint.Charge(v) != v.GetState().GetChargedMib() {
 					t.Fatalf("after %+v, the writers were stopped: %t; the record is %v", s, stopped, v)
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/berthd/berth/server/internal/storage/backuprules"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -55,7 +56,7 @@ func (m *Manager) Collector(mayRead func(namespace string) bool) prometheus.Coll
 		}
 		rules := backuprules.In(view)
 		for v := range volumerules.Live(view, "") {
-			if v.GetSpec() == nil || volumerules.DefinitionOnly(v) || !mayRead(v.GetNamespace()) {
+			if v.GetSpec() == nil || footprint.DefinitionOnly(v) || !mayRead(v.GetNamespace()) {
 				continue
 			}
 			x, fenced := v.GetState(), 0.0

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -26,11 +27,11 @@ func (m *Manager) enforceSize(ctx context.Context, v *berthv1.Volume, usedMiB ui
 	var err error
 	switch {
 	case volumerules.IsDirectory(v) && storagekind.Oversize(v):
-	case !needsSizeCheck(v) || m.cfg.Store.FeatureLevel() < volumerules.OversizeLevel || usedMiB <= volumerules.Size(v) && v.GetState().GetOversizeMib() == 0:
+	case !needsSizeCheck(v) || m.cfg.Store.FeatureLevel() < volumerules.OversizeLevel || usedMiB <= footprint.Size(v) && v.GetState().GetOversizeMib() == 0:
 		return
 	default:
 		err = m.set(ctx, v, func(next *berthv1.Volume) {
-			if usedMiB > volumerules.Size(next) {
+			if usedMiB > footprint.Size(next) {
 				next.State.OversizeMib = usedMiB
 			} else if usedMiB > 0 || !storagekind.Oversize(next) {
 				next.State.OversizeMib = 0

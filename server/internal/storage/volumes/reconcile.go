@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
@@ -240,7 +241,7 @@ func (m *Manager) destroy(ctx context.Context, view *state.View, v *berthv1.Volu
 
 // destroyAt destroys the data that v describes, unless its node was removed or its filesystem was never created.
 func (m *Manager) destroyAt(ctx context.Context, view *state.View, v *berthv1.Volume) error {
-	if volumerules.DefinitionOnly(v) || volumerules.OnlyShared(v) {
+	if footprint.DefinitionOnly(v) || volumerules.OnlyShared(v) {
 		return nil
 	}
 	if ceph := cephOf(view, v); ceph != nil && ceph.GetFilesystem() == nil || v.GetNodeId() != "" && view.Node(v.GetNodeId()) == nil {
@@ -296,7 +297,7 @@ func Distrust(v *berthv1.Volume, level uint32) *berthv1.Volume {
 		volumerules.Exempt(v)
 	}
 	// A VM must not write its image over a disk that has been filled since.
-	x.Blank = x.GetBlank() && level >= volumerules.AccountingLevel
+	x.Blank = x.GetBlank() && level >= footprint.AccountingLevel
 	x.BlankInDoubt = x.GetBlank()
 	// A fence of that time may have been lifted since, and its node may be the writer again.
 	x.Writers = slices.DeleteFunc(x.Writers, func(w *berthv1.VolumeWriter) bool { return w.GetFenceTime() != nil })

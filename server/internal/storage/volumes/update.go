@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -107,7 +108,7 @@ func (m *Manager) changeSpec(view *state.View, v *berthv1.Volume, c Change) erro
 	}
 	least := v.GetState().GetSizeMib()
 	if v.GetState().GetOperation() != nil {
-		least = volumerules.Size(v) // a node may be growing it
+		least = footprint.Size(v) // a node may be growing it
 	}
 	if spec.GetSizeMib() < least {
 		return problem.New(problem.Invalid, "size", "volume %s has %d MiB and cannot shrink to %d MiB", v.GetName(), least, spec.GetSizeMib()).
@@ -147,7 +148,7 @@ func planMove(view *state.View, v *berthv1.Volume, node *berthv1.Node) (to volum
 	if node == nil && pool.Local() {
 		node = cmp.Or(view.Node(vm.GetNodeId()), view.Node(from.NodeID))
 	}
-	if node, err = chooseNode(view, v.GetNamespace(), pool.Name, volumerules.Footprint(v), node); err != nil {
+	if node, err = chooseNode(view, v.GetNamespace(), pool.Name, footprint.Charge(v), node); err != nil {
 		return to, nil, err
 	}
 	move = &berthv1.VolumeCopy{Pool: pool.Name, NodeId: node.GetId()}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/storage/footprint"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
@@ -63,7 +64,7 @@ func (m *Manager) Stat(ctx context.Context, v *berthv1.Volume) { m.stat(ctx, v, 
 
 // stat reports whether the survey should be repeated soon, because a ready node could not be reached.
 func (m *Manager) stat(ctx context.Context, v *berthv1.Volume, timeout time.Duration) (retry bool) {
-	if v.GetStatus() != berthv1.Volume_ready || v.GetState().GetStandby() || volumerules.DefinitionOnly(v) {
+	if v.GetStatus() != berthv1.Volume_ready || v.GetState().GetStandby() || footprint.DefinitionOnly(v) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
