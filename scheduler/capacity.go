@@ -64,7 +64,7 @@ func useOfMachine(m *topology.Machine) Use {
 }
 
 // Free returns a node's free resources, in the units of quotas. Allocs is 0. An instance fits only
-// if the result covers Group.LeastUse.
+// if the result covers Group.LeastUse, apart from overcommitted memory.
 func (f *Fleet) Free(nodeID string) Use {
 	slot, ok := f.slots[nodeID]
 	if !ok {

@@ -87,6 +87,8 @@ type Options struct {
 	Physical []string
 	// VMCPURatio divides the shared CPU that VMs reserve. Values up to 1 have no effect.
 	VMCPURatio float64
+	// VMMemoryRatio divides the guest memory that VMs with a balloon reserve. Values up to 1 have no effect.
+	VMMemoryRatio float64
 	// Stopped places the group as a stopped VM, without CPU, memory or devices.
 	Stopped bool
 }
@@ -121,6 +123,11 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	}
 	if err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
+	}
+	g.req.NameGPUType(job.GetSlurm().GetOptions().GetGpuModel())
+	if g.req.OvercommitMemory(group, o.VMMemoryRatio); g.req.OvercommittedMiB > 0 {
+		g.checks.overcommitsMemory = true
+		g.checks.computeKey()
 	}
 	g.shape, g.patience = index.ShapeOf(g.req), patienceOf(g)
 	g.hash = hashString(g.Key.Namespace) ^ hashString(g.Key.Job)*3 ^ hashString(g.Key.Group)*5 ^ hashString(g.checks.key)

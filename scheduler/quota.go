@@ -127,7 +127,7 @@ func (l *Ledger) DropNode(node string) {
 // LeastUse returns the minimum quota usage of one instance of the group. The actual usage is
 // higher if the granted exclusive cores have several threads, and by the GPU fractions of MIG instances.
 func (g *Group) LeastUse() Use {
-	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory, DiskMiB: g.req.DiskMiB, Allocs: 1,
+	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory + g.req.OvercommittedMiB, DiskMiB: g.req.DiskMiB, Allocs: 1,
 		BestEffortMilli: g.req.BestEffort.Milli, BestEffortMiB: g.req.BestEffort.MemoryMiB}
 	for _, h := range g.req.Total.Hugepages {
 		u.MemoryMiB += h.Count * h.SizeKiB / 1024
@@ -170,7 +170,12 @@ func (l *Ledger) remedies(namespace string, each *Use) []string {
 	if a != nil && a.shareOfNothing() {
 		return []string{"join a node to one of the namespace's node pools"}
 	}
-	return []string{own, "raise the quota: berth namespace apply " + namespace + " -quota ..."}
+	return []string{own, QuotaRemedy(namespace)}
+}
+
+// QuotaRemedy returns the remedy for an exceeded quota that only an operator can apply.
+func QuotaRemedy(namespace string) string {
+	return "ask an operator to raise the quota: berth namespace apply " + namespace + " -quota ..."
 }
 
 // Borrows reports whether a job must borrow quota to start. It tests all asks of a gang, and
@@ -236,7 +241,7 @@ func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 	if !f.quotas.Counts(g.Key.Namespace) {
 		return ""
 	}
-	use := useOfGrant(f.nodes[slot].usage.Machine(), grant)
+	use := g.useOf(f.nodes[slot].usage.Machine(), grant)
 	over := f.quotas.OverUse(g.Key.Namespace, &use)
 	f.quotas.HoldUse(g.Key.Namespace, f.nodes[slot].node.GetId(), &use)
 	return over

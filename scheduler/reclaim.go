@@ -35,6 +35,7 @@ func (t *Trial) scarceOn(nodeID string, g *Group, wanted int) (scarce Use) {
 		return Use{}
 	}
 	each, free := g.LeastUse(), t.f.Free(nodeID)
+	each.MemoryMiB -= g.req.OvercommittedMiB
 	for _, h := range t.holdersOn(nodeID) {
 		if h.Ending && !t.unavailable(&h) {
 			free.Add(UseOf(h.Alloc.GetAssignment()))

@@ -50,14 +50,19 @@ func (f *Fleet) resized(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error)
 			return nil, misfitOf(problem.New(problem.Conflict, "assignment", "%s", why))
 		}
 	}
+	req := g.requestInPlace(n.node, old)
+	starts := old.GetStopped() && !req.Stopped
+	if starts && n.node.Condition(berthv1.ConditionMemoryShortage).GetStopsPlacement() {
+		return nil, misfitOf(problem.New(problem.Conflict, "assignment", "%s is short of memory", n.node.GetName()))
+	}
 	f.release(slot, old)
 	to := activeGrant(old, n.usage)
 	var err error
-	if old.GetStopped() && !g.req.Stopped {
-		to, err = f.scratch.fit.Restart(g.req, n.usage, n.node, old)
+	if starts {
+		to, err = f.scratch.fit.Restart(req, n.usage, n.node, old)
 	}
 	if err == nil {
-		to, err = fit.Resize(g.req, n.usage, n.node, to)
+		to, err = fit.Resize(req, n.usage, n.node, to)
 	}
 	if err != nil {
 		err = misfitOf(err)

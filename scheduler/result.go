@@ -79,7 +79,7 @@ func (f *Fleet) NodeAt(slot int32) *berthv1.Node { return f.nodes[slot].node }
 func (f *Fleet) Release(g *Group, slot int32, grant *topology.Grant) {
 	own := f.cacheEntry(g).instancesIn(f)
 	if f.quotas.Counts(g.Key.Namespace) {
-		use := useOfGrant(f.nodes[slot].usage.Machine(), grant)
+		use := g.useOf(f.nodes[slot].usage.Machine(), grant)
 		f.quotas.release(g.Key.Namespace, f.nodes[slot].node.GetId(), &use)
 	}
 	f.releaseGrant(slot, grant)
@@ -92,7 +92,7 @@ func (f *Fleet) Release(g *Group, slot int32, grant *topology.Grant) {
 func (f *Fleet) Hold(g *Group, slot int32, grant *topology.Grant) {
 	u := f.nodes[slot].usage
 	if f.quotas.Counts(g.Key.Namespace) {
-		use := useOfGrant(u.Machine(), grant)
+		use := g.useOf(u.Machine(), grant)
 		f.quotas.HoldUse(g.Key.Namespace, f.nodes[slot].node.GetId(), &use)
 	}
 	u.Force(grant)

@@ -41,6 +41,7 @@ func (g *Group) compileColocated() {
 				continue
 			}
 			if req, err := fit.Compile(g.Key.Namespace, spec, g.options.VMCPURatio); err == nil {
+				req.OvercommitMemory(spec, g.options.VMMemoryRatio)
 				key := GroupKey{g.Key.Namespace, g.Key.Job, spec.GetName()}
 				l.colocated = append(l.colocated, colocatedGroup{key, int64(GroupSize(g.job, spec)), index.ShapeOf(req).Floor})
 			}

@@ -41,6 +41,8 @@ type staticChecks struct {
 	vmThreads     int // the CPU threads that the largest overcommitted VM needs, or 0
 	vm            vmChecks
 	key           string
+
+	overcommitsMemory bool
 }
 
 type affinity struct {
@@ -79,6 +81,9 @@ func (s *staticChecks) computeKey() {
 	}
 	if s.bestEffort {
 		b.WriteString(" best-effort")
+	}
+	if s.overcommitsMemory {
+		b.WriteString(" overcommitted")
 	}
 	if s.vmThreads > 0 {
 		fmt.Fprintf(&b, " threads=%d", s.vmThreads)
@@ -175,6 +180,10 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 // overcommitFailures continues failures with the checks of overcommitted VMs and best-effort work.
 func (s *staticChecks) overcommitFailures(n *berthv1.Node, yield func(name, detail string) bool) {
 	if why := vmSizeFailure(n, s.vmThreads); why != "" && !yield(explain.VMSize, why) {
+		return
+	}
+	if s.overcommitsMemory && n.AgentFeatureLevel() < berthv1.MemoryOvercommitLevel &&
+		!yield(explain.VMHardware, "agent must be upgraded to overcommit memory") {
 		return
 	}
 	if s.bestEffort {

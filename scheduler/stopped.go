@@ -18,7 +18,7 @@ func (f *Fleet) Stop(a *berthv1.Alloc) (*berthv1.Assignment, error) {
 	to := proto.CloneOf(a.GetAssignment())
 	to.Stopped, to.WholeNode, to.BestEffort, to.Standby = true, false, nil, nil
 	for _, t := range to.GetTasks() {
-		t.Cells, t.Devices = nil, nil
+		t.Cells, t.Devices, t.OvercommittedMib = nil, nil, 0
 	}
 	f.swapGrant(a, to)
 	return to, nil

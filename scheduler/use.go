@@ -11,7 +11,8 @@ import (
 )
 
 // Use is an amount of resources in the units of quotas. CPU is in millicores, and an exclusive
-// core counts all its threads. Memory includes hugepages. Devices are in milli-devices, by kind.
+// core counts all its threads. Memory includes hugepages and overcommitted memory. Devices are in
+// milli-devices, by kind.
 type Use struct {
 	CPUMilli, MemoryMiB, DiskMiB, Allocs uint64
 	DevicesMilli                         map[string]uint64
@@ -23,6 +24,7 @@ type Use struct {
 func UseOf(a *berthv1.Assignment) Use {
 	u := Use{Allocs: 1, DiskMiB: a.GetDiskMib(), BestEffortMilli: uint64(a.GetBestEffort().GetCpuMilli()), BestEffortMiB: a.GetBestEffort().GetMemoryMib()}
 	for _, task := range a.GetTasks() {
+		u.MemoryMiB += task.GetOvercommittedMib()
 		for _, c := range task.GetCells() {
 			u.CPUMilli += uint64(c.GetCpuMilli())
 			u.MemoryMiB += c.GetMemoryMib()

@@ -42,7 +42,7 @@ func (s *Builder) inCell(id uint32) []*berthv1.TaskGrant {
 	tasks := make([]*berthv1.TaskGrant, len(s.Request.Tasks))
 	for i := range s.Request.Tasks {
 		t := &s.Request.Tasks[i]
-		tasks[i] = &berthv1.TaskGrant{Task: t.name, Cells: []*berthv1.CellGrant{
+		tasks[i] = &berthv1.TaskGrant{Task: t.name, OvercommittedMib: t.overcommitted, Cells: []*berthv1.CellGrant{
 			{Cell: id, CpuMilli: uint32(t.Milli), MemoryMib: t.Memory},
 		}}
 	}
@@ -57,7 +57,7 @@ func (s *Builder) inCell(id uint32) []*berthv1.TaskGrant {
 func (s *Builder) exact(c *Choice) []*berthv1.TaskGrant {
 	tasks := make([]*berthv1.TaskGrant, len(c.Tasks))
 	for i := range c.Tasks {
-		t := &berthv1.TaskGrant{Task: s.Request.Tasks[i].name}
+		t := &berthv1.TaskGrant{Task: s.Request.Tasks[i].name, OvercommittedMib: s.Request.Tasks[i].overcommitted}
 		for k := range c.Tasks[i].Cells {
 			if cell := cellGrant(&c.Tasks[i].Cells[k]); cell != nil {
 				t.Cells = append(t.Cells, cell)

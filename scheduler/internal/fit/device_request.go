@@ -28,6 +28,8 @@ type DeviceNeed struct {
 	// VMGPUs is the number of GPUs that the task passes to its VM, in the form of the attribute
 	// topology.FabricGPUs. It is empty unless this is a request for GPUs, and the VM has several.
 	VMGPUs string
+	// gpuType, if set, describes the constraint on the model.
+	gpuType string
 }
 
 // proximity is how close a device must be to another.
@@ -97,7 +99,11 @@ func (d *DeviceNeed) String() string {
 		filters = append(filters, "at least "+bytesize.FormatExact(d.Memory))
 	}
 	for i := range d.Checks {
-		filters = append(filters, d.Checks[i].Text)
+		if d.gpuType != "" && d.Checks[i].Attribute == "model" {
+			filters = append(filters, d.gpuType)
+		} else {
+			filters = append(filters, d.Checks[i].Text)
+		}
 	}
 	if len(filters) > 0 {
 		text += " (" + strings.Join(filters, ", ") + ")"
@@ -109,6 +115,14 @@ func (d *DeviceNeed) String() string {
 		text += " near " + d.near
 	}
 	return text
+}
+
+// NameGPUType makes a new request's description show the GPU type that a Slurm job named, instead of the
+// constraint that was generated from it. An empty name changes nothing.
+func (req *Request) NameGPUType(name string) {
+	for i := range req.Total.Devices {
+		req.Total.Devices[i].gpuType = name
+	}
 }
 
 // Matches reports whether a device satisfies the request's filters, whether or not it is free.

@@ -10,6 +10,7 @@ import (
 type taskNeed struct {
 	name string
 	Need
+	overcommitted uint64 // MiB in addition to Need.Memory
 }
 
 // Need is a requirement for the resources that belong to NUMA cells.

@@ -34,6 +34,8 @@ type Request struct {
 	Volumes      []*berthv1.VolumeGrant
 	// BestEffort is set for best-effort work. Total and Tasks then have no amounts.
 	BestEffort topology.BestEffort
+	// OvercommittedMiB is the memory that VMs may use in addition to Total.Memory.
+	OvercommittedMiB uint64
 	// Stopped is set for a stopped VM. Total and Tasks then have no amounts.
 	Stopped bool
 	// Key is equal for requests with identical resource requirements.

@@ -38,6 +38,7 @@ func (req *Request) Verify(m *topology.Machine, n *berthv1.Node, proposed *berth
 			return nil, invalid(fmt.Sprintf("assignment.tasks[%d]", at), "task %q: %w", t.name, err)
 		}
 		out.Tasks = append(out.Tasks, proto.CloneOf(grant))
+		out.Tasks[i].OvercommittedMib = t.overcommitted
 	}
 	if err := c.checkPolicy(); err != nil {
 		return nil, invalid("assignment", "%w", err)

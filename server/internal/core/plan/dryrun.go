@@ -263,7 +263,7 @@ func (d *dryRun) place(sets []*askSet, atomic bool) {
 	var rest []*askSet
 	for _, u := range unplaced {
 		o := d.outcomes[sets[u.Ask].name()]
-		o.Explanation = reword(u.Explanation, d.spec)
+		o.Explanation = u.Explanation
 		o.Stopped -= min(o.GetStopped(), uint32(u.Count))
 		rest = append(rest, sets[u.Ask])
 	}

@@ -198,7 +198,7 @@ func (l *Loop) block(j *job, set *askSet, e *berthv1.Explanation) {
 func (w *work) markUnplaced(set *askSet, e *berthv1.Explanation) {
 	w.unplaced += set.remaining
 	if o := w.outcomes[set.name()]; o != nil && e != nil {
-		o.Explanation = reword(e, w.spec)
+		o.Explanation = e
 	}
 }
 

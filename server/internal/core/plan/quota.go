@@ -250,7 +250,7 @@ func (h quotaHold) describe() string {
 // explanation explains a job that the hold blocks. If the quota is too small for need even without the hold, that comes first.
 func (h quotaHold) explanation(waiting *berthv1.Job, ledger *scheduler.Ledger, need *scheduler.Use) *berthv1.Explanation {
 	key := h.job.key
-	raise := fmt.Sprintf("%s%sberth namespace apply %s -quota ...", askOperator, raiseQuota, key.namespace)
+	raise := scheduler.QuotaRemedy(key.namespace)
 	if over := ledger.OverUse(key.namespace, need); over != "" {
 		ahead := fmt.Sprintf("job %s is ahead in the queue, and gets freed quota first", key.name)
 		return &berthv1.Explanation{
