@@ -24,9 +24,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// drainDelay is how long the output of a task's leftover processes is read after the task has exited.
-const drainDelay = time.Second
-
 // serveSteps runs tasks until the job is stopped and they have exited.
 func (c *invocation) serveSteps(ctx context.Context, _ []string) error {
 	a, err := readAllocation()
@@ -75,13 +72,16 @@ func serveTask(l *link, own []string) {
 		return
 	}
 	exit := &berthv1.SlurmTaskFrame_Exit{Code: 2} // Slurm's code for a command that cannot be executed
-	cmd, stdin, err := startTask(l, first.GetStart(), own)
+	var output taskOutput
+	cmd, stdin, err := startTask(l, first.GetStart(), own, &output)
 	if err != nil {
+		output.drain()
 		go func() { _, _ = io.Copy(io.Discard, l.in) }()
 		l.send(&frame{Body: &berthv1.SlurmTaskFrame_Stderr{Stderr: fmt.Appendf(nil, "srun: error: %v\n", err)}})
 	} else {
 		go controlTask(l, cmd.Process.Pid, stdin)
 		_ = cmd.Wait() // its status follows
+		output.drain()
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		status := cmd.ProcessState.Sys().(syscall.WaitStatus)
 		if exit.Code = int32(status.ExitStatus()); status.Signaled() {
@@ -113,32 +113,22 @@ func taskEnvironment(sent, own []string) slurm.Env {
 	return env
 }
 
-// frameWriter sends what is written to it as frames.
-type frameWriter func([]byte)
-
-func (w frameWriter) Write(data []byte) (int, error) {
-	w(data)
-	return len(data), nil
-}
-
-func startTask(l *link, start *berthv1.SlurmTaskFrame_Start, own []string) (*exec.Cmd, io.WriteCloser, error) {
+// startTask starts a task. Even after an error, the caller must drain output.
+func startTask(l *link, start *berthv1.SlurmTaskFrame_Start, own []string, output *taskOutput) (*exec.Cmd, io.WriteCloser, error) {
+	stdout, err := output.open(start.GetOutput(), func(data []byte) { l.send(&frame{Body: &berthv1.SlurmTaskFrame_Stdout{Stdout: data}}) })
+	if err != nil {
+		return nil, nil, err
+	}
+	defer stdout.Close()
+	stderr, err := output.open(start.GetError(), func(data []byte) { l.send(&frame{Body: &berthv1.SlurmTaskFrame_Stderr{Stderr: data}}) })
+	if err != nil {
+		return nil, nil, err
+	}
+	defer stderr.Close()
 	env := taskEnvironment(start.GetEnvironment(), own)
 	cmd := &exec.Cmd{
 		Path: stepd.LookPath(start.GetCommand()[0], env["PATH"], start.GetWorkDir()), Args: start.GetCommand(), Env: env.List(), Dir: start.GetWorkDir(),
-		Stdout:      frameWriter(func(data []byte) { l.send(&frame{Body: &berthv1.SlurmTaskFrame_Stdout{Stdout: data}}) }),
-		Stderr:      frameWriter(func(data []byte) { l.send(&frame{Body: &berthv1.SlurmTaskFrame_Stderr{Stderr: data}}) }),
-		SysProcAttr: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}, WaitDelay: drainDelay,
-	}
-	for stream, path := range map[*io.Writer]string{&cmd.Stdout: start.GetOutput(), &cmd.Stderr: start.GetError()} {
-		if path == "" {
-			continue
-		}
-		f, err := stepd.OpenOutput(path, true) // srun has truncated it
-		if err != nil {
-			return nil, nil, err
-		}
-		defer f.Close()
-		*stream = f
+		Stdout: stdout, Stderr: stderr, SysProcAttr: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL},
 	}
 	stdin, err := cmd.StdinPipe()
 	if err == nil {
