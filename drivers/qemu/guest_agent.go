@@ -93,7 +93,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		return nil, problem.New(problem.Unsupported, "tty", "the guest agent does not support terminals").
 			WithRemedy("run the command without a terminal, or use the console")
 	}
-	input, err := readInput(ctx, req.Stdin)
+	input, err := readInput(ctx, req.Stdin, req.Stderr)
 	if err != nil {
 		return nil, err
 	}
@@ -160,9 +160,13 @@ func (t *task) killCommand(ctx context.Context, pid int) {
 	}
 }
 
-// readInput reads a command's stdin. If nothing arrives within a second, the input counts as
-// empty, so that an idle terminal does not block the command.
-func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
+// noInputWarning is for a caller whose input may only be late, such as the output of a slow program.
+const noInputWarning = "berth: no input arrived within 1s, so the command runs without input. " +
+	"A VM's guest agent needs all input in advance: pass a file, or use berth ssh. -i=false avoids this wait.\n"
+
+// readInput reads a command's stdin. If nothing arrives within a second, the input counts as empty, so that an idle
+// terminal or pipe does not block the command. stderr, which may be nil, then receives a warning.
+func readInput(ctx context.Context, r io.Reader, stderr io.Writer) ([]byte, error) {
 	if r == nil {
 		return nil, nil
 	}
@@ -184,6 +188,9 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	select {
 	case <-started:
 	case <-time.After(time.Second):
+		if stderr != nil {
+			_, _ = io.WriteString(stderr, noInputWarning)
+		}
 		return nil, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
