@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/berthd/berth/drivers/mock"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -31,6 +30,14 @@ func assignMember(n *node, job *berthv1.Job) {
 		{Address: "10.0.0.1", Port: 100, Launcher: true}, {Address: "10.0.0.2", Port: 101, Gpus: 4},
 		{Address: "10.0.0.2", Port: 102, Gpus: 4}, {Address: "10.0.0.3", Port: 103},
 	}}})
+}
+
+// wantLostMember expects allocation a1 to have failed because its task was lost.
+func wantLostMember(n *node) {
+	n.t.Helper()
+	if a := (&berthv1.Alloc{Tasks: n.want("a1", berthv1.Alloc_failed).GetTasks()}); a.LastExit().GetType() != berthv1.EventLost {
+		n.t.Errorf("the task is not reported as lost: %v", a)
+	}
 }
 
 func TestGangMemberEnvironment(t *testing.T) {
@@ -67,36 +74,22 @@ func TestGangMemberFailsAfterReboot(t *testing.T) {
 		n := newNode(t)
 		n.start()
 		startMember(n, jobOf(berthv1.Job_batch, map[string]map[string]any{"t": {}}))
-		n.end()
-		n.host, n.rebooted = mock.NewHost(), true
-		n.start()
+		n.reboot()
 		defer n.end()
-		if a := (&berthv1.Alloc{Tasks: n.want("a1", berthv1.Alloc_failed).GetTasks()}); a.LastExit().GetType() != berthv1.EventLost {
-			t.Errorf("the task is not reported as lost: %v", a)
-		}
+		wantLostMember(n)
 	})
 }
 
 func TestGangMemberFailsAfterRebootDuringStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
-		n.fault = func(point string) error {
-			if point == "started" {
-				return errCrash
-			}
-			return nil
-		}
+		n.fault = crashAfterStart
 		n.start()
 		assignMember(n, jobOf(berthv1.Job_batch, map[string]map[string]any{"t": {}}))
 		n.want("a1", berthv1.Alloc_pending)
-		n.end()
-		n.host.Reboot()
-		n.rebooted, n.fault = true, nil
-		n.start()
+		n.reboot()
 		defer n.end()
-		if a := (&berthv1.Alloc{Tasks: n.want("a1", berthv1.Alloc_failed).GetTasks()}); a.LastExit().GetType() != berthv1.EventLost {
-			t.Errorf("the task is not reported as lost: %v", a)
-		}
+		wantLostMember(n)
 	})
 }
 
@@ -130,8 +123,17 @@ func checkpointsSent(n *node) map[time.Time]bool {
 	return sent
 }
 
+// startCheckpointed starts allocation a1, which may run for 120 s and is asked for a checkpoint 30 s before a stop.
+func startCheckpointed(n *node) (*berthv1.Job, *berthv1.Alloc) {
+	job := jobOf(berthv1.Job_batch, map[string]map[string]any{"t": {"ignore_signal": true}})
+	job.MaxRunTime, job.Groups[0].Checkpoint = durationpb.New(2*time.Minute), &berthv1.Checkpoint{Signal: "SIGUSR1", Grace: durationpb.New(30 * time.Second)}
+	a := allocOf(job, "a1")
+	a.CreateTime = timestamppb.Now()
+	n.assign(complete(1, job, a))
+	return job, a
+}
+
 func TestCheckpoint(t *testing.T) {
-	const grace = 30 * time.Second
 	for name, tc := range map[string]struct {
 		desired berthv1.Alloc_Desired
 		cause   berthv1.Alloc_StopCause
@@ -149,11 +151,7 @@ func TestCheckpoint(t *testing.T) {
 				n := newNode(t)
 				n.start()
 				defer func() { n.end() }()
-				job := jobOf(berthv1.Job_batch, map[string]map[string]any{"t": {"ignore_signal": true}})
-				job.MaxRunTime, job.Groups[0].Checkpoint = durationpb.New(2*time.Minute), &berthv1.Checkpoint{Signal: "SIGUSR1", Grace: durationpb.New(grace)}
-				a := allocOf(job, "a1")
-				a.CreateTime = timestamppb.Now()
-				n.assign(complete(1, job, a))
+				job, a := startCheckpointed(n)
 				time.Sleep(79 * time.Second)
 				a = a.ShallowCopy()
 				a.Desired, a.StopCause = tc.desired, tc.cause
@@ -184,11 +182,7 @@ func TestCheckpointOutlastsFasterPeer(t *testing.T) {
 			n := newNode(t)
 			n.start()
 			defer func() { n.end() }()
-			job := jobOf(berthv1.Job_batch, map[string]map[string]any{"t": {"ignore_signal": true}})
-			job.MaxRunTime, job.Groups[0].Checkpoint = durationpb.New(2*time.Minute), &berthv1.Checkpoint{Signal: "SIGUSR1", Grace: durationpb.New(30 * time.Second)}
-			a := allocOf(job, "a1")
-			a.CreateTime = timestamppb.Now()
-			n.assign(complete(1, job, a))
+			job, a := startCheckpointed(n)
 			time.Sleep(peerExit)
 			a = a.ShallowCopy()
 			a.Desired, a.StopCause = berthv1.Alloc_stop, berthv1.Alloc_gang_failed
@@ -231,8 +225,6 @@ func TestGangMemberIsLostWithItsSupervisor(t *testing.T) {
 		job.Groups[0].Tasks[0].Env = map[string]string{"LOST": "1"}
 		startMember(n, job)
 		time.Sleep(2 * time.Minute)
-		if a := (&berthv1.Alloc{Tasks: n.want("a1", berthv1.Alloc_failed).GetTasks()}); a.LastExit().GetType() != berthv1.EventLost {
-			t.Errorf("the task is not reported as lost: %v", a)
-		}
+		wantLostMember(n)
 	})
 }

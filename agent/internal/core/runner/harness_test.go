@@ -193,6 +193,22 @@ func (n *node) restart() {
 	n.start()
 }
 
+// reboot restarts the host, and the agent without its faults.
+func (n *node) reboot() {
+	n.end()
+	n.host.Reboot()
+	n.rebooted, n.fault = true, nil
+	n.start()
+}
+
+// crashAfterStart is a fault that stops the agent once the driver has started a task, before that is recorded.
+func crashAfterStart(point string) error {
+	if point == "started" {
+		return errCrash
+	}
+	return nil
+}
+
 func (n *node) assign(as *berthv1.Assignments) {
 	n.t.Helper()
 	if err := n.m.Apply(as); err != nil {

@@ -135,10 +135,7 @@ func TestMainTaskWaitsForSidecarAfterBoot(t *testing.T) {
 		job.Groups[0].TaskNamed("proxy").Lifecycle = &berthv1.Lifecycle{Hook: "prestart", Sidecar: true}
 		n.assign(complete(5, job, allocOf(job, "a1")))
 		time.Sleep(time.Minute)
-		n.end()
-		n.host.Reboot()
-		n.rebooted = true
-		n.start()
+		n.reboot()
 		defer n.end()
 		time.Sleep(5 * time.Second)
 		if n.host.Runs("a1/main") {

@@ -125,10 +125,7 @@ func TestRebootIsReportedAndNotCounted(t *testing.T) {
 		job.Groups[0].Restart = restart(0, time.Second, "fail")
 		n.assign(complete(5, job, allocOf(job, "a1")))
 		n.want("a1", berthv1.Alloc_running)
-		n.end()
-		n.host.Reboot()
-		n.rebooted = true
-		n.start()
+		n.reboot()
 		defer n.end()
 		u := n.want("a1", berthv1.Alloc_running)
 		done := false
@@ -144,20 +141,12 @@ func TestRebootIsReportedAndNotCounted(t *testing.T) {
 func TestRebootDuringStartIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
-		n.fault = func(point string) error {
-			if point == "started" {
-				return errCrash
-			}
-			return nil
-		}
+		n.fault = crashAfterStart
 		n.start()
 		job := jobOf(berthv1.Job_batch, map[string]map[string]any{"b": {"run_for": "1h"}})
 		n.assign(complete(5, job, allocOf(job, "a1")))
 		n.want("a1", berthv1.Alloc_pending)
-		n.end()
-		n.host.Reboot()
-		n.rebooted, n.fault = true, nil
-		n.start()
+		n.reboot()
 		defer n.end()
 		events := n.want("a1", berthv1.Alloc_running).GetTasks()[0].GetEvents()
 		if !slices.ContainsFunc(events, func(e *berthv1.TaskEvent) bool { return e.GetType() == "rebooted" }) {
