@@ -24,6 +24,8 @@ func TestTrimCache(t *testing.T) {
 			must(t, os.MkdirAll(filepath.Join(dir, name, "data"), 0o700))
 			must(t, os.Chtimes(filepath.Join(dir, name), time.Time{}, time.Now()))
 		}
+		must(t, os.Mkdir(filepath.Join(dir, unsafeSumsDir), 0o700))
+		must(t, os.WriteFile(filepath.Join(dir, unsafeSumsDir, "1.0123456789abcdef"), nil, 0o600))
 		trimAfter := func(d time.Duration, want string) {
 			t.Helper()
 			time.Sleep(d)

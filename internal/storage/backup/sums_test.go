@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/berthd/berth/internal/testkit/suite"
 )
 
 // The password and a known block do not determine a checksum, so the cache cannot confirm a guessed password.
@@ -26,6 +28,7 @@ func TestChecksumsDoNotFollowFromPassword(t *testing.T) {
 
 // The checksums of an earlier release are removed, and the chain that they described stays restorable.
 func TestUnsafeChecksumsAreRemoved(t *testing.T) {
+	suite.Full(t)
 	t.Parallel()
 	r, data := open(t, t.TempDir(), "p"), random(0, 1<<20)
 	contents := map[string][]byte{}
