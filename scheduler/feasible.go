@@ -21,6 +21,18 @@ func (f *Fleet) Feasible(g *Group) []string {
 	return ids
 }
 
+// Admits reports whether some node passes an ask's static checks and its constraints between instances,
+// whatever its free capacity.
+func (f *Fleet) Admits(ask *Ask) bool {
+	r := f.newFinder(ask, 0)
+	for slot := range f.slotsFor(ask) {
+		if !r.isExcluded(slot) && r.scorer.violatedLimit(slot) == nil {
+			return true
+		}
+	}
+	return false
+}
+
 // Allows reports whether an existing instance may stay on a node. It ignores the static checks
 // that apply only to new placements, such as status, eligibility and reservations for other jobs.
 func (f *Fleet) Allows(g *Group, nodeID string) bool {

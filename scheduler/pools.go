@@ -27,6 +27,9 @@ type BoundVolume struct {
 	Refusals map[string]string
 	// Blocked is why no node can use the volume now, or "". Remedy is what to do about it.
 	Blocked, Remedy string
+	// Uncontested is set if no node that the instance may use has a conflicting claim. The search then
+	// shares its index entry with the instances that differ only in their volumes.
+	Uncontested bool
 }
 
 // WithVolumes returns a copy of the group for one instance. bound has an element for each of the
@@ -44,12 +47,16 @@ func (g *Group) WithVolumes(bound []*BoundVolume) *Group {
 	c.checks.computeKey()
 	c.compileDomains() // a partition holds only the nodes that pass the checks
 	c.req = g.req.WithVolumes(grants)
+	if !slices.ContainsFunc(bound, func(b *BoundVolume) bool { return b == nil || !b.Uncontested }) {
+		c.req.VolumeKey = ""
+	}
 	c.shape = index.ShapeOf(c.req) // the index remembers by shape which nodes refused a claim
 	return &c
 }
 
+// key covers which nodes can use the volume. It omits the name, so that the volumes of a pool share a view.
 func (b *BoundVolume) key() string {
-	return fmt.Sprintf(" %q%q%t", []string{b.Grant.GetName(), b.Grant.GetPool(), b.NodeID, b.Blocked}, b.Refusals, b.Grant.GetShared())
+	return fmt.Sprintf(" %q%q%t", []string{b.Grant.GetPool(), b.NodeID, b.Blocked}, b.Refusals, b.Grant.GetShared())
 }
 
 func (b *BoundVolume) refuses(n *berthv1.Node) string {

@@ -38,8 +38,8 @@ type Request struct {
 	OvercommittedMiB uint64
 	// Stopped is set for a stopped VM. Total and Tasks then have no amounts.
 	Stopped bool
-	// Key is equal for requests with identical resource requirements.
-	Key string
+	// Key is equal for requests with identical resource requirements, and VolumeKey for those with identical claims.
+	Key, VolumeKey string
 }
 
 // Compile returns the request of a group in a namespace. The shared CPU of VMs is divided by
@@ -49,17 +49,14 @@ func Compile(namespace string, group *berthv1.Group, vmCPURatio float64) (*Reque
 	for _, volume := range group.GetVolumes() {
 		req.Volumes = append(req.Volumes, volume.Grant(namespace))
 	}
-	req.claims = convert.AppendVolumeClaims(nil, req.Volumes...)
+	req.claims, req.VolumeKey = convert.AppendVolumeClaims(nil, req.Volumes...), volumeKey(req.Volumes)
 	if err := req.compileNeeds(group, vmCPURatio); err != nil {
 		return nil, err
 	}
 	relevant := &berthv1.Group{DiskMib: group.GetDiskMib(), Topology: group.GetTopology(), WholeNode: group.GetWholeNode(),
-		Network: group.GetNetwork(), Volumes: group.GetVolumes()}
+		Network: group.GetNetwork()}
 	for _, t := range group.GetTasks() {
 		relevant.Tasks = append(relevant.Tasks, &berthv1.Task{Resources: t.GetResources()})
-	}
-	if len(relevant.Volumes) > 0 {
-		relevant.Name = namespace // volume names are scoped by namespace
 	}
 	key, err := proto.MarshalOptions{Deterministic: true}.Marshal(relevant)
 	// A VM's memory overhead and CPU ratio depend on its driver, not only on its resources.
@@ -203,9 +200,13 @@ func invalid(field, format string, args ...any) error {
 // WithVolumes returns a copy of the request with other claims.
 func (req *Request) WithVolumes(grants []*berthv1.VolumeGrant) *Request {
 	c := *req
-	c.Volumes, c.claims = grants, convert.AppendVolumeClaims(nil, grants...)
-	for _, grant := range grants {
-		c.Key += " " + grant.GetName() + " " + grant.GetPool()
-	}
+	c.Volumes, c.claims, c.VolumeKey = grants, convert.AppendVolumeClaims(nil, grants...), volumeKey(grants)
 	return &c
+}
+
+func volumeKey(grants []*berthv1.VolumeGrant) (key string) {
+	for _, g := range grants {
+		key += " " + g.GetNamespace() + "/" + g.GetName() + " " + g.GetPool() + " " + g.GetAccess()
+	}
+	return key
 }

@@ -38,7 +38,7 @@ func ShapeOf(req *fit.Request) Shape {
 	if req.WholeNode {
 		v[Vacant] = 1
 	}
-	return Shape{Key: req.Key, Floor: v, inCell: req.SingleCell()}
+	return Shape{Key: req.Key + req.VolumeKey, Floor: v, inCell: req.SingleCell()}
 }
 
 // FreeOn stores a node's free capacity in v. It stores zeros if the node accepts no further
