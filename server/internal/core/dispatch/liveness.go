@@ -194,7 +194,7 @@ func (d *Dispatcher) sweep(ctx context.Context, listening time.Time) error {
 	view := d.cfg.Store.View()
 	var silent, stopped []string
 	expired := d.liveness.expired(view, now, ttl, listening, d.cfg.Timing)
-	if d.liveness.massOutageBegins(len(expired), view.NodeCount(), now, ttl, d.heartbeatInterval()) {
+	if d.liveness.outageBegins(len(expired), now, ttl, d.heartbeatInterval()) {
 		return nil
 	}
 	for _, id := range expired {

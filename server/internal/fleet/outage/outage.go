@@ -2,7 +2,7 @@
 // same time, and spreads out the replacement of their allocations. Such an outage is usually a
 // network failure, and the tasks are still running.
 //
-// The package reads no clock. The plan loop owns a Pacer, and dispatch uses IsMass.
+// The package reads no clock. The plan loop owns a Pacer, and the failure check predicts with another.
 package outage
 
 import (
