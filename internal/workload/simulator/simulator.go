@@ -1,6 +1,8 @@
-// Package simulator plays a cluster's queue forward in simulated time, with the servers' placement
-// code, holds, preemption and queue policy. It has no I/O, clock or randomness. Servers forecast
-// start times with it, and `berth sim queue` replays generated workloads.
+// Package simulator answers questions about a cluster's future with the servers' placement code,
+// holds, preemption and queue policy. It has no I/O, clock or randomness.
+//
+// Run plays the queue forward in simulated time. Servers forecast start times with it, and
+// `berth sim queue` replays generated workloads. A Cluster fails and drains nodes, and tries changes.
 //
 // It decides as package plan of the servers does, whose tests compare the two. It leaves out the
 // time that placing, starting and stopping an allocation take.

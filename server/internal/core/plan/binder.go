@@ -9,13 +9,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
-	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // binder binds groups to volumes in pools.
 type binder struct {
-	view  *state.View
+	view  volumerules.State
 	fleet *scheduler.Fleet
 	now   time.Time
 	// listening is the time since which the leader has been able to receive heartbeats.
@@ -24,6 +23,8 @@ type binder struct {
 	pending []*berthv1.Alloc
 	// retry is the earliest time at which a wait for a silent node ends, or zero.
 	retry time.Time
+	// transient is set if each bound group is used only before the next change of its volumes' claims.
+	transient bool
 }
 
 // bindSet binds a set's group for its next instance.
@@ -38,12 +39,12 @@ func (b *binder) bindSet(set *askSet) {
 	set.group = b.bind(set.unbound, &set.asks[0], held)
 }
 
-// bind returns g for the instance of an ask. The instance keeps the claims in held, which may be nil.
-func (b *binder) bind(g *scheduler.Group, ask *reconcile.Ask, held *berthv1.Assignment) *scheduler.Group {
-	namespace := g.Key.Namespace
+// resolve returns a binding for each volume of an ask's instance, which is nil unless the volume is in a pool.
+func (b *binder) resolve(key scheduler.GroupKey, gang bool, ask *reconcile.Ask, held *berthv1.Assignment) []*volumerules.Binding {
+	namespace := key.Namespace
 	claimant := &volumerules.Claimant{
-		Alloc: &berthv1.Alloc{Namespace: namespace, Job: g.Key.Job, Group: g.Key.Group, Index: ask.Index, PreviousAlloc: ask.Previous.GetId(), Incoming: ask.Incoming},
-		Gang:  g.Gang, Moves: ask.Moves, Pending: b.pending, Now: b.now,
+		Alloc: &berthv1.Alloc{Namespace: namespace, Job: key.Job, Group: key.Group, Index: ask.Index, PreviousAlloc: ask.Previous.GetId(), Incoming: ask.Incoming},
+		Gang:  gang, Moves: ask.Moves, Pending: b.pending, Now: b.now,
 		Silence: func(n *berthv1.Node) time.Time {
 			return slices.MaxFunc([]time.Time{n.GetStatusTime().AsTime(), b.listening}, time.Time.Compare)
 		},
@@ -62,6 +63,12 @@ func (b *binder) bind(g *scheduler.Group, ask *reconcile.Ask, held *berthv1.Assi
 			bindings[i] = volumerules.Bind(b.view, claimant, request)
 		}
 	}
+	return bindings
+}
+
+// bind returns g for the instance of an ask. The instance keeps the claims in held, which may be nil.
+func (b *binder) bind(g *scheduler.Group, ask *reconcile.Ask, held *berthv1.Assignment) *scheduler.Group {
+	bindings := b.resolve(g.Key, g.Gang, ask, held)
 	bound := b.describeAll(bindings, ask.Group, held != nil)
 	if !slices.ContainsFunc(bindings, isFloating) || held != nil || ask.Node != "" {
 		return g.WithVolumes(bound)
@@ -130,6 +137,7 @@ func (b *binder) describeAll(bindings []*volumerules.Binding, spec *berthv1.Grou
 func (b *binder) describe(binding *volumerules.Binding, needs func(nodeID string) uint64) *scheduler.BoundVolume {
 	name, pool := binding.Grant.GetName(), binding.Grant.GetPool()
 	out := &scheduler.BoundVolume{Grant: binding.Grant, NodeID: binding.NodeID, NodeName: cmp.Or(b.view.Node(binding.NodeID).GetName(), binding.NodeID)}
+	out.Uncontested = b.transient && binding.NodeID == ""
 	switch {
 	case binding.Err != nil:
 		out.Blocked, out.Remedy = binding.Err.Reason, binding.Err.Remedy

@@ -186,6 +186,9 @@ func (l *Loop) leaveQueue(j *job) {
 	delete(l.awaited, j)
 	j.ageClaims()
 	l.releaseClaims(j)
+	for key := range j.earmarks {
+		l.releaseEarmark(j, key)
+	}
 	if l.head != nil && l.head.job == j {
 		l.releaseHead()
 	}

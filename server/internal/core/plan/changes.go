@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/plan/internal/drain"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 func (l *Loop) configure(c *berthv1.SchedulerConfig) {
@@ -54,6 +55,7 @@ func (l *Loop) applyChanges(now time.Time) {
 		return
 	}
 	regrant := map[string]bool{} // nodes whose hardware has changed
+	var silenced []string
 	for l.view = view; seen < view.Revision(); {
 		changes := l.changes[:0]
 		if !l.cfg.Store.EachChange(seen, changeBatch, func(c *state.Change) { changes = append(changes, *c) }) {
@@ -73,7 +75,9 @@ func (l *Loop) applyChanges(now time.Time) {
 				seen = view.Revision()
 				break
 			}
-			l.applyChange(&changes[i], now, regrant)
+			if l.applyChange(&changes[i], now, regrant); silences(&changes[i]) {
+				silenced = append(silenced, changes[i].Key())
+			}
 			seen = changes[i].Revision
 		}
 	}
@@ -84,6 +88,17 @@ func (l *Loop) applyChanges(now time.Time) {
 	l.updateQuotas(now, l.allocsIn)
 	l.updateUsers()
 	l.updateCaps()
+	l.earmarkRestarts(silenced, now)
+}
+
+// silences reports whether a change makes a node unreachable.
+func silences(c *state.Change) bool {
+	if c.Table != state.TableNodes {
+		return false
+	}
+	before, _ := c.Before().(*berthv1.Node)
+	after, _ := c.Item().(*berthv1.Node)
+	return !volumerules.Silent(before) && volumerules.Silent(after)
 }
 
 // allocsOn yields a node's allocations, including those in flight.
@@ -99,6 +114,7 @@ func (l *Loop) allocsOn(node string) iter.Seq[*berthv1.Alloc] {
 				return
 			}
 		}
+		slices.Values(l.occupancy.earmarks[node])(yield)
 	}
 }
 
@@ -177,6 +193,9 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 		l.outages.pacer.Track(l.nodes[id], nil)
 		delete(l.nodes, id)
 		l.drains.NodeChanged(id, nil)
+		for _, a := range slices.Clone(l.occupancy.earmarks[id]) {
+			l.releaseEarmark(l.jobs[jobOfAlloc(a)], instanceOf(nil, a))
+		}
 		l.fleet.RemoveNode(id)
 		l.occupancy.removeNode(id)
 	} else {

@@ -57,6 +57,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in.RevertRefused = j.revert.refusal(spec)
 	l.outages.addSilence(&in)
 	result := l.reconcile(in)
+	l.followEarmarks(j, spec, &result, now)
 	l.stats.evaluations.Add(1)
 	w := &work{
 		spec: spec, result: result, outcomes: map[string]*berthv1.GroupOutcome{}, trigger: j.trigger,

@@ -183,7 +183,6 @@ func (m *model) addRunning() {
 
 // preemptible reports whether a waiting job may ever preempt the allocations of a job.
 func (m *model) preemptible(spec *berthv1.Job) bool {
-	yields := func(g *berthv1.Group) bool { return g.GetBestEffort() || g.GetScaling().GetStandby() > 0 }
 	return m.preemptor > 0 && (spec.GetPriority() < m.preemptor || m.view.Namespace(spec.GetNamespace()).GetBorrow() || slices.ContainsFunc(spec.GetGroups(), yields))
 }
 
@@ -193,8 +192,7 @@ func (m *model) addHolder(spec *berthv1.Job, h scheduler.Holder) {
 	if !ok {
 		// The asks are needed only if the group can return to the queue.
 		var w waitingAsks
-		perNode := spec.GetType() == berthv1.Job_system || spec.GetType() == berthv1.Job_sysbatch
-		if g := spec.GroupNamed(key.Group); g != nil && !perNode && !spec.GetStopped() && !spec.GetHeld() && (g.GetMaxParallel() > 0 || m.preemptible(spec)) {
+		if g := spec.GroupNamed(key.Group); g != nil && !perNode(spec) && !spec.GetStopped() && !spec.GetHeld() && (g.GetMaxParallel() > 0 || m.preemptible(spec)) {
 			w = m.asksOf(spec, g)
 		}
 		i = m.add(spec, w)

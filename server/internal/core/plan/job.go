@@ -61,6 +61,7 @@ type job struct {
 	deferred bool
 	subject  capSubject
 	claims   []*claim
+	earmarks map[instanceKey]earmark
 
 	revert   autoRevert
 	refusals refusals

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/plan/internal/drain"
 	"github.com/berthd/berth/server/internal/core/plan/internal/queue"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // load rebuilds the loop's state from a view. Proposals in flight are preserved.
@@ -71,6 +72,13 @@ func (l *Loop) load(view *state.View) {
 	}
 	l.restoreQueueOrder()
 	l.resumePreemptors(evicted, now)
+	var silent []string
+	for id, n := range l.nodes {
+		if volumerules.Silent(n) {
+			silent = append(silent, id)
+		}
+	}
+	l.earmarkRestarts(silent, now)
 }
 
 // restoreQueueOrder orders the jobs that were blocked under an earlier leader by the age of their

@@ -24,10 +24,14 @@ type occupancy struct {
 	stopping map[string]bool
 	// resizing holds the new grants in flight, which the fleet already uses.
 	resizing map[string]*resize
+	// earmarks lists by node the successors that capacity is earmarked for.
+	earmarks map[string][]*berthv1.Alloc
 }
 
 func newOccupancy(view func() *state.View) *occupancy {
-	return &occupancy{view: view, nodes: map[string][]scheduler.Holder{}, holding: map[string][]string{}, stopping: map[string]bool{}}
+	return &occupancy{
+		view: view, nodes: map[string][]scheduler.Holder{}, holding: map[string][]string{}, stopping: map[string]bool{}, earmarks: map[string][]*berthv1.Alloc{},
+	}
 }
 
 // invalidate drops a node's cached holders.
@@ -71,6 +75,9 @@ func (c *occupancy) on(node string) []scheduler.Holder {
 			holders = append(holders, c.holder(a))
 		}
 	}
+	for _, a := range c.earmarks[node] {
+		holders = append(holders, c.holder(a))
+	}
 	c.nodes[node] = holders
 	return holders
 }
@@ -113,23 +120,32 @@ func (c *occupancy) removeNode(node string) {
 }
 
 func (c *occupancy) holder(a *berthv1.Alloc) scheduler.Holder {
-	job := c.view().Job(a.GetNamespace(), a.GetJob())
+	return c.holderIn(c.view().Job(a.GetNamespace(), a.GetJob()), a)
+}
+
+func (c *occupancy) holderIn(job *berthv1.Job, a *berthv1.Alloc) scheduler.Holder {
 	h := scheduler.HolderOf(c.resizing[a.GetId()].resized(a), job.GetPriority())
 	h.Ending = h.Ending || c.stopping[a.GetId()]
 	g := job.GroupNamed(a.GetGroup())
-	switch {
-	case job.GetGang():
-		h.Gang, h.GangSize = a.GetNamespace()+"/"+a.GetJob(), 0
-		for _, sibling := range job.GetGroups() {
-			h.GangSize += scheduler.GroupCount(sibling)
-		}
-	case g.GetGang():
-		h.Gang, h.GangSize = a.GetNamespace()+"/"+a.GetJob()+"/"+a.GetGroup(), scheduler.GroupCount(g)
-	}
+	h.Gang, h.GangSize = gangOf(job, g)
 	h.Endless, h.Deadline = endless(job) && !h.Ending, reconcile.Deadline(job, a)
 	h.Bounded = bounded(g) && !h.Standby
 	h.Fixed = a.Stopped() || h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
 	return h
+}
+
+// gangOf returns the name and size of a group's gang, or "" and 1.
+func gangOf(job *berthv1.Job, g *berthv1.Group) (name string, size int) {
+	switch {
+	case job.GetGang():
+		for _, sibling := range job.GetGroups() {
+			size += scheduler.GroupCount(sibling)
+		}
+		return job.GetNamespace() + "/" + job.GetName(), size
+	case g.GetGang():
+		return job.GetNamespace() + "/" + job.GetName() + "/" + g.GetName(), scheduler.GroupCount(g)
+	}
+	return "", 1
 }
 
 // endless reports whether a job's allocations run until they are stopped.

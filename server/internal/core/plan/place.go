@@ -13,7 +13,7 @@ import (
 
 // placeSome places up to limit instances. If one does not fit, the rest are blocked too.
 func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
-	name, perNode := set.name(), set.asks[0].Node != ""
+	name, byNode := set.name(), set.asks[0].Node != ""
 	switch hold, blocks := l.heldQuota(j, []*askSet{set}); {
 	case blocks:
 		rest := *set
@@ -46,7 +46,7 @@ func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
 		return n
 	}
 	rest := &askSet{group: set.group, penalised: set.penalised, replaces: set.replaces, moves: set.moves, provisional: set.provisional, overQuota: unplaced[0].OverQuota}
-	if perNode { // the other asks are for other nodes, and may still fit
+	if byNode { // the other asks are for other nodes, and may still fit
 		for _, node := range unplaced[0].Nodes {
 			rest.asks = append(rest.asks, set.take(scheduler.Placement{NodeID: node}))
 			rest.remaining++
@@ -183,6 +183,9 @@ func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placement) rows.ID {
 	if hasAttachments(ask.Group) && p.Assignment.GetAttachments() == nil {
 		p.Assignment, _ = l.grantAddresses(p.Assignment, addressRequest(j.work.spec, &ask)) // a trial has succeeded
+	}
+	if len(j.earmarks) > 0 && !ask.Canary {
+		l.releaseEarmark(j, instanceOfAsk(&ask))
 	}
 	a := b.place(j, ask, p)
 	a.evaluation = l.stats.evaluations.Load()

@@ -99,6 +99,7 @@ func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*
 	}
 	clear(l.explanations.entries)
 	l.claim(j, access.rank, asks, ways)
+	l.preemptEarmarks(ways, w.now)
 	return served
 }
 
@@ -136,6 +137,9 @@ func (b *batch) evict(j *job, p preemption) {
 	by, outcome := j.key.namespace+"/"+j.key.name+"/"+p.set.name(), w.outcomes[p.set.name()]
 	w.preempting++
 	for _, v := range p.Victims {
+		if isSimulated(v.Alloc) { // an earmark
+			continue
+		}
 		reason := fmt.Sprintf(reasonPreempted, by, j.priority)
 		if v.Reclaimed {
 			reason = fmt.Sprintf(reasonReclaimed, by)

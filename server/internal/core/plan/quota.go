@@ -129,6 +129,13 @@ func (l *Loop) allocsIn(namespace string) iter.Seq[*berthv1.Alloc] {
 				return
 			}
 		}
+		for _, earmarks := range l.occupancy.earmarks {
+			for _, a := range earmarks {
+				if a.GetNamespace() == namespace && !yield(a) {
+					return
+				}
+			}
+		}
 	}
 }
 
@@ -269,7 +276,7 @@ func (h quotaHold) explanation(waiting *berthv1.Job, ledger *scheduler.Ledger, n
 // that can never fit are also exempt, so that their placement fails with the real cause.
 func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 	h := l.quotaHoldIn(j.key.namespace)
-	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming {
+	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming || j.hasEarmark(&sets[0].asks[0]) {
 		return quotaHold{}, false
 	}
 	asks, need := minimalAsks(sets)

@@ -69,7 +69,12 @@ func (l *Loop) placePreferred(j *job, b *batch, set *askSet) (n int) {
 	for set.preferred != "" && set.remaining > 0 {
 		ask := set.ask(1, true)
 		ask.Nodes = []string{set.preferred}
-		placements, _ := l.place(j, false, ask)
+		var placements []scheduler.Placement
+		if j.hasEarmark(&set.asks[0]) {
+			placements = l.placeEarmarked(j, instanceOfAsk(&set.asks[0]), ask)
+		} else {
+			placements, _ = l.place(j, false, ask)
+		}
 		if len(placements) == 0 {
 			break
 		}

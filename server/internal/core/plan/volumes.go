@@ -20,13 +20,13 @@ import (
 const volumeDebounce = 250 * time.Millisecond
 
 // usesPools reports whether a group claims a volume in a pool.
-func usesPools(view *state.View, namespace string, g *berthv1.Group) bool {
+func usesPools(view volumerules.State, namespace string, g *berthv1.Group) bool {
 	return slices.ContainsFunc(g.GetVolumes(), func(r *berthv1.VolumeRequest) bool { return volumerules.InPool(view, r, namespace) })
 }
 
 // splitByVolume gives a set of its own to each instance whose volumes depend on its identity. A
 // replacement stops its predecessor first, unless both can use the volumes.
-func splitByVolume(view *state.View, namespace string, sets []*askSet) (out []*askSet) {
+func splitByVolume(view volumerules.State, namespace string, sets []*askSet) (out []*askSet) {
 	for _, set := range sets {
 		g := set.asks[0].Group
 		if set.compileErr != nil || !usesPools(view, namespace, g) {
@@ -68,7 +68,7 @@ const (
 	anywhere
 )
 
-func freedomOf(view *state.View, namespace string, g *berthv1.Group, index uint32) freedom {
+func freedomOf(view volumerules.State, namespace string, g *berthv1.Group, index uint32) freedom {
 	f := anywhere
 	for _, r := range g.GetVolumes() {
 		grant := volumerules.GrantOf(r, namespace, index)

@@ -42,10 +42,7 @@ func (r *reconciler) mayRun(g *group, a *berthv1.Alloc) bool {
 // running. If so, the instance waits, and continues if the node returns.
 func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 	node := r.Node(a.GetNodeId())
-	deadline, ok := r.fencedAt(g, a)
-	if ok && (g.hasLostAfter() || g.spec.Leased()) { // otherwise stop_after alone sets the deadline
-		deadline = times.Later(deadline, r.waitFor(g, a).lostAt)
-	}
+	deadline, ok := r.replaceableAt(g, a)
 	if node == nil {
 		r.markLost(g, a)
 		return false
@@ -64,6 +61,16 @@ func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
 		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reason})
 	}
 	return true
+}
+
+// replaceableAt returns when an instance on an unreachable node may get a successor. It returns
+// false if the instance waits for the node or for an operator.
+func (r *reconciler) replaceableAt(g *group, a *berthv1.Alloc) (time.Time, bool) {
+	at, ok := r.fencedAt(g, a)
+	if ok && (g.hasLostAfter() || g.spec.Leased()) { // otherwise stop_after alone sets the deadline
+		at = times.Later(at, r.waitFor(g, a).lostAt)
+	}
+	return at, ok
 }
 
 // waitUntil reports whether at is in the future, and if so schedules an evaluation for it.
