@@ -215,6 +215,7 @@ func (a *Agent) addAgentState(n *berthv1.Node) {
 	if ahead, skewed := a.clock.skew(); skewed {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()
 	}
+	a.pools.SetAttributes(n.Attributes)
 	a.chassis.SetAttributes(n.Attributes)
 	a.sites.AddTo(n)
 	a.addPlace(n)

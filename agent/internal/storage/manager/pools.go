@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,8 @@ import (
 	"github.com/berthd/berth/agent/internal/core/resources"
 	"github.com/berthd/berth/agent/internal/storage"
 	"github.com/berthd/berth/agent/internal/storage/lvm"
+	"github.com/berthd/berth/agent/internal/storage/sharedfs"
+	"github.com/berthd/berth/internal/fleet/failure"
 	"github.com/berthd/berth/internal/lib/controller"
 	"github.com/berthd/berth/internal/lib/startup"
 	"github.com/berthd/berth/internal/storage/storagekind"
@@ -40,6 +43,7 @@ type poolState struct {
 	capacityMiB uint64
 	fences      bool
 	usage       storage.Usage
+	fileServer  string
 	probing     bool
 }
 
@@ -52,6 +56,18 @@ func (m *Manager) Pools() (all []*berthv1.NodePool) {
 		all = append(all, &berthv1.NodePool{Name: name, Problem: p.problem, Warning: p.warning, CapacityMib: p.capacityMiB, Fences: p.fences})
 	}
 	return all
+}
+
+// SetAttributes replaces the node's attributes that name the pools' file servers.
+func (m *Manager) SetAttributes(attributes map[string]string) {
+	maps.DeleteFunc(attributes, func(key, _ string) bool { return strings.HasPrefix(key, failure.FileServerAttribute) })
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, p := range m.pools {
+		if p.fileServer != "" {
+			attributes[failure.FileServerAttribute+name] = p.fileServer
+		}
+	}
 }
 
 // Probe starts a probe of each pool that has none in flight. It waits briefly for the pool "local".
@@ -106,7 +122,7 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 				p.problem = err.Error()
 				return
 			}
-			p.usage, p.fences = usage.Usage, fences.Load()
+			p.usage, p.fences, p.fileServer = usage.Usage, fences.Load(), usage.fileServer
 			// A change of the node is written to the log, so small fluctuations are not published.
 			if mib := uint64(usage.Bytes >> 20); max(mib, p.capacityMiB)-min(mib, p.capacityMiB) > p.capacityMiB/100 {
 				p.capacityMiB = mib
@@ -119,13 +135,16 @@ func (m *Manager) startProbe(name string) <-chan struct{} {
 // probed is the result of a probe.
 type probed struct {
 	storage.Usage
-	warning string
+	warning, fileServer string
 }
 
 func probeBackend(ctx context.Context, backend storage.Backend) (p probed, err error) {
 	p.Usage, err = backend.Probe(ctx)
 	if warner, ok := backend.(storage.Warner); ok {
 		p.warning = warner.Warning()
+	}
+	if shared, ok := backend.(*sharedfs.Backend); ok && err == nil {
+		p.fileServer = shared.FileServer(ctx)
 	}
 	return p, err
 }

@@ -32,18 +32,11 @@ func hasFencingLocks(m *mountinfo.Info) bool {
 
 // checkQcow2 is local.Backend's CheckQcow2.
 func checkQcow2(root string) error {
-	root, err := filepath.EvalSymlinks(root)
+	mount, err := mountOf(root)
 	if err != nil {
 		return err
 	}
-	mounts, err := mountinfo.GetMounts(func(m *mountinfo.Info) (skip, stop bool) {
-		return !strings.HasPrefix(root+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/"), false
-	})
-	if err != nil {
-		return err
-	}
-	slices.Reverse(mounts) // of two mounts at one path, the later is visible
-	if len(mounts) > 0 && hasFencingLocks(slices.MaxFunc(mounts, func(a, b *mountinfo.Info) int { return len(a.Mountpoint) - len(b.Mountpoint) })) {
+	if mount != nil && hasFencingLocks(mount) {
 		return nil
 	}
 	return problem.New(problem.Unsupported, "pool", "the node has mounted the pool without the file locks that its qcow2 disks need").
