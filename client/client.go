@@ -80,6 +80,7 @@ type Client struct {
 	Replications berthv1.ReplicationServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Health       berthv1.HealthServiceClient
+	Capacity     berthv1.CapacityServiceClient
 	History      berthv1.HistoryServiceClient
 	Slurm        berthv1.SlurmServiceClient
 	Certificates berthv1.CertificateServiceClient
@@ -155,6 +156,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Replications: berthv1.NewReplicationServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Health:       berthv1.NewHealthServiceClient(conn),
+		Capacity:     berthv1.NewCapacityServiceClient(conn),
 		History:      berthv1.NewHistoryServiceClient(conn),
 		Slurm:        berthv1.NewSlurmServiceClient(conn),
 		Certificates: berthv1.NewCertificateServiceClient(conn),

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/declare"
+	"github.com/berthd/berth/command/fleet/capacity"
 	"github.com/berthd/berth/command/fleet/cluster"
 	"github.com/berthd/berth/command/fleet/node"
 	"github.com/berthd/berth/command/fleet/operator"
@@ -95,6 +96,7 @@ var sections = []section{
 		{"recycle", storage.RecycleCommands},
 	}},
 	{"Capacity and scheduling", []topLevel{
+		{"capacity", capacity.Command},
 		{"node", node.Commands},
 		{"incident", node.IncidentCommands},
 		{"machine", metal.Commands},

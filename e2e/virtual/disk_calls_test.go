@@ -96,6 +96,8 @@ var callRules = map[string]callRule{
 
 	"HealthService": otherObjects,
 
+	"CapacityService": {harmless: "only simulates"},
+
 	"SlurmService": {harmless: "concerns only exec and container tasks"},
 
 	"ReplicationService": {harmless: "needs a second site; see TestStorageSecondSite"},

@@ -1,5 +1,5 @@
 // Package fleet is the server's feature for operating nodes: conditions, remediation and its
-// incidents, cluster checks, maintenance, rebalancing, node pools and measured usage.
+// incidents, cluster checks, maintenance, rebalancing, node pools, the failure check and measured usage.
 package fleet
 
 import (
@@ -12,6 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/capacity"
 	"github.com/berthd/berth/server/internal/fleet/clustercheck"
 	"github.com/berthd/berth/server/internal/fleet/conditions"
 	"github.com/berthd/berth/server/internal/fleet/maintenance"
@@ -30,6 +31,8 @@ type Service struct {
 	// StorageRisk is that of maintenance and remediation. It must be set before the loops run.
 	StorageRisk func(context.Context, *berthv1.Node) string
 	Rebalancer  *rebalancer.Controller
+	// Capacity needs its Sources and Sample before the loops run.
+	Capacity *capacity.Service
 	// Checks needs its Volumes before the loops run.
 	Checks    *clustercheck.Controller
 	plan      func() rebalancer.Loop
@@ -39,7 +42,7 @@ type Service struct {
 
 // New returns the feature, and starts nothing. plan returns the plan loop of the leader's current term.
 func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loop) *Service {
-	a := &Service{Host: h, plan: plan, Checks: &clustercheck.Controller{Host: h}}
+	a := &Service{Host: h, plan: plan, Checks: &clustercheck.Controller{Host: h}, Capacity: capacity.New(h)}
 	a.Ops = nodeops.Ops{Store: h.Store, Propose: h.Proposer, Send: a.sendHostAction}
 	a.Rebalancer, a.incidents = rebalancer.New(a.Ops, h.Log), &remediation.Records{Ops: a.Ops}
 	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Check: a.Checks.Require, Log: h.Log}
@@ -53,13 +56,17 @@ func (a *Service) Feature() feature.Feature {
 		Health: a.health(),
 
 		Permissions: permissions,
-		Register:    func(r grpc.ServiceRegistrar) { berthv1.RegisterIncidentServiceServer(r, incidentService{a: a}) },
+		Register: func(r grpc.ServiceRegistrar) {
+			berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
+			berthv1.RegisterCapacityServiceServer(r, a.Capacity)
+		},
 		Loops: map[string]func(context.Context){
 			"maintenance": func(ctx context.Context) {
 				maintenance.Run(ctx, maintenance.Config{
 					Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, Check: a.Checks.Require, StorageRisk: a.StorageRisk,
 				})
 			},
+			"capacity":        a.Capacity.Run,
 			"cluster-checks":  a.Checks.Run,
 			"node-conditions": func(ctx context.Context) { conditions.Controller(a.Leader()).Run(ctx) },
 			"node-pools":      func(ctx context.Context) { nodepool.Run(ctx, a.Leader(), a.Telemetry) },
@@ -69,7 +76,7 @@ func (a *Service) Feature() feature.Feature {
 		},
 		Metrics: []prometheus.Collector{a.Rebalancer, a.repairs, conditions.Collector(a.leaderNodes), nodepool.Collector(a.leaderView)},
 		LeaderMetrics: func(view *state.View, _ func(string) bool) []prometheus.Collector {
-			return []prometheus.Collector{maintenance.Collector(view)}
+			return []prometheus.Collector{maintenance.Collector(view), a.Capacity.Collector()}
 		},
 	}
 }

@@ -23,7 +23,7 @@ const (
 
 func (a *Service) health() feature.HealthSource {
 	var totals usage.Cache
-	return feature.HealthSource{Find: func(_ context.Context, r *feature.Report) {
+	return feature.HealthSource{Find: func(ctx context.Context, r *feature.Report) {
 		for n := range r.View.Nodes("") {
 			addNode(r, n)
 		}
@@ -43,6 +43,7 @@ func (a *Service) health() feature.HealthSource {
 			})
 		}
 		clustercheck.AddProblems(r)
+		a.Capacity.AddProblems(ctx, r)
 		addPools(r, totals.Report(r.View).Nodes)
 	}}
 }
