@@ -6,7 +6,6 @@ import (
 	"io"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/berthd/berth/command/sim/queuesim"
 	"github.com/berthd/berth/command/workload/specfile"
 	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler/sim/bench"
 	"github.com/berthd/berth/scheduler/sim/events"
 	"github.com/berthd/berth/scheduler/sim/replay"
@@ -143,19 +143,20 @@ func simWhatif(a *cli.App) *cobra.Command {
 	cmd := simLeaf(a, "whatif", "Preview the effect of adding, removing or draining nodes, or running a job",
 		"Applies the change to a copy of the cluster state, from a snapshot file or from the servers. Then places the instances of the job set by -job, the instances that lose their node and the pending instances. The cluster is not changed.\n"+
 			"-svg draws the resulting NUMA cells, cores, memory, hugepages and devices. In a browser, hover over a resource to see its holder.\n"+
-			"A running job is first removed entirely; to preview a rolling update, use `berth job plan`. Quotas and active reservations apply, "+
+			"-remove-nodes also reports what else those hosts take with them, as `berth capacity` does: the quorum, Ceph, pools, gateways and local data.\n"+
+			"A running job is shown after its update; to preview the rollout, use `berth job plan`. Quotas and active reservations apply, "+
 			"but the leader's holds do not. -live needs the capability admin or backup.\n"+
-			"Exit codes: 0 if all instances can be placed, 2 if some cannot, 1 on error.",
+			"Exit codes: 0 if all instances can be placed, 2 if some cannot or something else is lost, 1 on error.",
 		func(ctx context.Context, out sim.Output) error {
-			view, err := clusterState(ctx, a, snapshot, live)
+			store, err := clusterState(ctx, a, snapshot, live)
 			if err == nil && jobFile != "" {
 				w.Job, err = specfile.LoadJob(a, jobFile, &spec)
 			}
 			if err != nil {
 				return err
 			}
-			placed, err := w.Run(out, view, time.Now())
-			if err == nil && !placed {
+			ok, err := w.Run(ctx, out, store.View(), clusterServers(ctx, a, store, live))
+			if err == nil && !ok {
 				return &cli.ExitStatus{Code: cli.ExitNotPlaced}
 			}
 			return err
@@ -176,7 +177,7 @@ func simWhatif(a *cli.App) *cobra.Command {
 }
 
 // clusterState reads the state from a snapshot file or, if live, from the servers.
-func clusterState(ctx context.Context, a *cli.App, file string, live bool) (*inspect.View, error) {
+func clusterState(ctx context.Context, a *cli.App, file string, live bool) (*inspect.Store, error) {
 	if live == (file != "") {
 		return nil, problem.New(problem.Invalid, "sim whatif", "specify exactly one of -snapshot FILE and -live")
 	}
@@ -186,7 +187,8 @@ func clusterState(ctx context.Context, a *cli.App, file string, live bool) (*ins
 			return nil, problem.New(problem.Invalid, file, "cannot read the snapshot: %w", ui.PathCause(err))
 		}
 		defer f.Close()
-		return readSnapshotView(f, file)
+		_, store, err := snapshot.Read(f, file)
+		return store, err
 	}
 	c, err := a.API()
 	if err != nil {
@@ -196,10 +198,26 @@ func clusterState(ctx context.Context, a *cli.App, file string, live bool) (*ins
 	if _, err := c.SaveSnapshot(ctx, &saved); err != nil {
 		return nil, err
 	}
-	return readSnapshotView(&saved, "the servers' snapshot")
+	_, store, err := snapshot.Read(&saved, "the servers' snapshot")
+	return store, err
+}
+
+// clusterServers returns the servers' current status if live, and if the caller may read it. Otherwise it returns the
+// servers that the state lists.
+func clusterServers(ctx context.Context, a *cli.App, store *inspect.Store, live bool) *berthv1.GetRaftResponse {
+	if live {
+		c, _ := a.API() // it has fetched the state
+		if raft, err := c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{}); err == nil {
+			return raft
+		}
+	}
+	return inspect.Roster(store)
 }
 
 func readSnapshotView(r io.Reader, name string) (*inspect.View, error) {
-	_, view, err := snapshot.Read(r, name)
-	return view, err
+	_, store, err := snapshot.Read(r, name)
+	if err != nil {
+		return nil, err
+	}
+	return store.View(), nil
 }

@@ -107,17 +107,18 @@ func ReadSource(source *operator.Source) (*Content, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, v, err := Read(state, name)
+	info, store, err := Read(state, name)
 	if err != nil {
 		return nil, err
 	}
+	v := store.View()
 	return &Content{SnapshotInfo: info, ClusterID: v.ClusterID(), Revision: v.Revision(),
 		Encrypted: v.Keyring().Encrypts(), HasKeys: wrapped != nil, wrappedKeys: wrapped, passphrase: source.Passphrase, View: v,
 		Namespaces: countItems(v.Namespaces()), Jobs: countItems(v.Jobs("", "")), Nodes: countItems(v.Nodes("")), Evaluations: countItems(v.Evaluations("")), Allocs: countItems(v.Allocs(""))}, nil
 }
 
 // Read loads a snapshot as a server would restore it. name is used in errors.
-func Read(f io.Reader, name string) (inspect.SnapshotInfo, *inspect.View, error) {
+func Read(f io.Reader, name string) (inspect.SnapshotInfo, *inspect.Store, error) {
 	_, f, err := operator.SplitBackup(f, name)
 	if err != nil {
 		return inspect.SnapshotInfo{}, nil, err
@@ -144,7 +145,7 @@ func Read(f io.Reader, name string) (inspect.SnapshotInfo, *inspect.View, error)
 		p.Field = name
 		return info, nil, &p
 	}
-	return info, res.store.View(), nil
+	return info, res.store, nil
 }
 
 func countItems[T any](items iter.Seq[T]) int {
