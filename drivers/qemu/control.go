@@ -44,6 +44,9 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	case drivers.ActionPause:
 		return t.pause(ctx)
 	case drivers.ActionResume:
+		if t.held() {
+			return errHeld()
+		}
 		return t.resume(ctx)
 	case drivers.ActionSuspend:
 		return t.suspend(ctx)
@@ -64,6 +67,8 @@ func (t *task) checkRunning() (*record, error) {
 		return nil, problem.New(problem.Conflict, "action", "the VM is suspended").WithRemedy("resume it first")
 	case r.Paused:
 		return nil, problem.New(problem.Conflict, "action", "the VM is paused").WithRemedy("resume it first")
+	case t.held():
+		return nil, errHeld()
 	}
 	return r, nil
 }

@@ -71,6 +71,9 @@ func (d *Driver) limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 	if t.BestEffort != nil {
 		granted = (&berthv1.Task{Driver: name, Config: t.Config, Resources: r}).ReservedMemoryMiB()
 	}
+	if extra := t.Grant.GetOvercommittedMib(); extra > 0 {
+		granted, l.Mems = granted+extra, "" // the guest may use all its memory, in any NUMA cell
+	}
 	l.MemoryBytes = max(granted+d.headroomMiB(t, m), r.GetMemoryMaxMib()) << 20
 	if exclusive && m.Emulator != "" {
 		l.CPUs += "," + m.Emulator

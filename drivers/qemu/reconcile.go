@@ -55,10 +55,11 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	if err != nil {
 		return nil, err
 	}
-	switch {
-	case status == "running" && r.Paused:
+	held := t.held()
+	switch paused := r.Paused || held; {
+	case status == "running" && paused:
 		err = s.mon.Stop(ctx)
-	case status != "running" && !r.Paused:
+	case status != "running" && !paused:
 		err = s.mon.Continue(ctx)
 	}
 	if err != nil {
@@ -67,6 +68,8 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	switch {
 	case r.Paused:
 		t.watchers.setState(statePaused, "")
+	case held:
+		t.watchers.enter(statePaused, heldReason)
 	case stage.Broken(t.dir.key()): // the guest's disks still work, so its owner chooses when to reboot
 		t.watchers.enter(stateDegraded, "a shared volume was lost, because its bindfs process exited; reboot the VM to mount it again")
 	default:
@@ -74,7 +77,7 @@ func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	}
 	t.publishMigrationBlocker()
 	s.publishCPU(ctx, r.Machine)
-	return nil, nil
+	return nil, s.setUpBalloon(ctx, r.Machine)
 }
 
 // commitRunning records that the live QEMU holds the VM's state. This rolls back an interrupted

@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/berthd/berth/drivers"
@@ -104,6 +105,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	}
 	defer host.Hold()()
 	group := host.TaskGroup(t.ID, t.BestEffort != nil)
+	r.Unmergeable = true
 	if err := d.setUpHost(t, c, r, group); err != nil {
 		return nil, err
 	}
@@ -131,7 +133,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 			return nil, unavailable("finding QEMU's process", err)
 		}
 	}
-	if err := placeThreads(ctx, mon, r.PID, r.Machine, t.Standby); err != nil {
+	if err := errors.Join(rankForOOM(t, r.PID), placeThreads(ctx, mon, r.PID, r.Machine, t.Standby)); err != nil {
 		return nil, err
 	}
 	if r.Phase == phaseStopped {

@@ -73,6 +73,8 @@ type record struct {
 	Inactive bool `json:"inactive,omitempty"`
 	// Resuming means that QEMU was launched for snapshot.Index.Resume, which has yet to be cleared.
 	Resuming bool `json:"resuming,omitempty"`
+	// Unmergeable means that QEMU was launched with mem-merge=off, which earlier releases did not set.
+	Unmergeable bool `json:"unmergeable,omitempty"`
 	// Killed means that the driver is killing QEMU.
 	Killed bool `json:"killed,omitempty"`
 	// RestBy is the deadline of an incoming post-copy migration; zero once all memory has arrived

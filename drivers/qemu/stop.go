@@ -44,6 +44,8 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 func (t *task) shutDown(ctx context.Context, timeout time.Duration) (exited bool, err error) {
 	shutdownCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	t.shutdowns.Add(1) // the supervisor ends a pause for lack of memory
+	defer t.shutdowns.Add(-1)
 	t.resumeForShutdown(shutdownCtx)
 	agentTimer := time.AfterFunc(min(agentShutdownDelay, timeout/3), func() {
 		// The loop below keeps pressing the power button, whether or not the guest agent responds.

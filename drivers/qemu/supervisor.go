@@ -34,6 +34,8 @@ type supervisor struct {
 	volumeError string
 	// cpuPublished is set by publishCPU; used only by run.
 	cpuPublished bool
+	// balloonSetUp is set by setUpBalloon; used only by run.
+	balloonSetUp bool
 
 	// stateful is the latest version of the task that has a state volume. hasState is closed when it is first set.
 	stateful atomic.Pointer[drivers.Task]

@@ -34,6 +34,8 @@ type task struct {
 	opLock chan struct{}
 	// sent means that Send still holds opLock, because the VM also exists on another host.
 	sent atomic.Bool
+	// shutdowns counts the calls that wait for the guest to shut down.
+	shutdowns atomic.Int32
 	// agentLock serializes access to the guest agent, which serves one client at a time.
 	agentLock chan struct{}
 	// forwardLock is held while a temporary forward exists (dialUser).

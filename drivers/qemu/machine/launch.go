@@ -27,6 +27,8 @@ func (m *Machine) LineFor(l Launch, host *Host) (line []string) {
 			continue
 		case o[0] == "-sandbox" && l.UID != 0:
 			o[1] = strings.Replace(o[1], denyUserChange, "elevateprivileges=allow", 1)
+		case o[0] == "-machine": // by default, KSM may merge the guest's pages with those of any other project
+			o = []string{o[0], o[1] + ",mem-merge=off"}
 		case o[0] == "-netdev":
 			o[1] = withOpenTap(o[1], l.TapFDs)
 		case o[0] == "-device":

@@ -17,7 +17,7 @@ func TestLineForUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if line := lineFor(m, Launch{}, "7.2.22"); line != strings.Join(m.Line(), " ") {
+	if line := lineFor(m, Launch{}, "7.2.22"); strings.Replace(line, ",mem-merge=off", "", 1) != strings.Join(m.Line(), " ") {
 		t.Errorf("the line for root is %s", line)
 	}
 	m.Args = append(m.Args, "-runas", "nobody") // as an earlier release stored it
@@ -45,6 +45,32 @@ func TestIOThreadFollowsTheVersion(t *testing.T) {
 		host := &Host{Guests: map[string]Guest{"amd64": {Binary: m.Binary, Version: version}}}
 		if got := strings.Count(lineFor(m, Launch{}, version), `"iothread":"io0"`); got != want || m.HasUnsafeIOThreads(host) != (want == 0) {
 			t.Errorf("QEMU %s: %d devices have the I/O thread", version, got)
+		}
+	}
+}
+
+func TestNoVMStartsMergeable(t *testing.T) {
+	m, err := Build(*plain())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // a launch must not change the stored machine
+		if line := lineFor(m, Launch{}, "7.2.22"); strings.Count(line, "mem-merge=off") != 1 {
+			t.Errorf("the line is %s", line)
+		}
+	}
+}
+
+func TestOvercommittedMemoryIsNotBound(t *testing.T) {
+	for overcommitted, policy := range map[uint64]string{0: "bind", 64: "preferred"} {
+		in := plain()
+		in.Cells, in.Grant.OvercommittedMib = []*berthv1.Cell{{Id: 0}, {Id: 1}}, overcommitted
+		m, err := Build(*in)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if line := strings.Join(m.Line(), " "); !strings.Contains(line, `"policy":"`+policy+`"`) || m.MemoryMiB != in.Resources.GetMemoryMib() {
+			t.Errorf("with %d MiB overcommitted, the line is %s", overcommitted, line)
 		}
 	}
 }

@@ -126,7 +126,11 @@ func (b *builder) backend(n node, pageKiB uint64) props {
 		p = p.with("share", true)
 	}
 	if cells := cellsWithMemory(b.in, n.cells); len(b.in.Cells) > 1 && len(cells) > 0 {
-		p = p.with("host-nodes", cells).with("policy", "bind")
+		policy := "bind"
+		if b.in.Grant.GetOvercommittedMib() > 0 { // the cells have no room reserved for all of it
+			policy = "preferred"
+		}
+		p = p.with("host-nodes", cells).with("policy", policy)
 	}
 	return p
 }
