@@ -36,6 +36,7 @@ import (
 	"github.com/berthd/berth/agent/internal/traffic/announce"
 	"github.com/berthd/berth/agent/internal/traffic/balancer"
 	"github.com/berthd/berth/agent/internal/traffic/udp"
+	"github.com/berthd/berth/agent/internal/vm/overcommit"
 	"github.com/berthd/berth/agent/internal/workload/besteffort"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -57,6 +58,7 @@ type Agent struct {
 	balancers *balancer.Manager
 	relays    *udp.Hook
 	governor  *besteffort.Governor
+	memory    *overcommit.Governor
 	volumes   *volume.Manager
 	chassis   *chassis.Chassis
 	announcer *announce.Announcer
@@ -124,7 +126,7 @@ func New(cfg Config) (*Agent, error) {
 		st.Close()
 		return nil, err
 	}
-	a.chassis = a.newChassis()
+	a.chassis, a.memory = a.newChassis(), a.newMemoryGovernor()
 	a.announcer = announce.New(announce.Config{Dir: filepath.Join(cfg.DataDir, "announce"), NodeID: st.NodeID(), Log: cfg.Logger, OnChange: a.republish})
 	if a.network, err = a.newNetwork(); err != nil {
 		st.Close()

@@ -31,6 +31,7 @@ func (a *Agent) newConditions() (*condition.Monitor, error) {
 		Sources: map[string]func(*berthv1.NodeCondition) condition.Result{
 			berthv1.ConditionDiskPressure: a.checkDiskPressure, berthv1.ConditionClockSkew: a.checkSkew,
 			berthv1.ConditionRuntimeHung: a.runtimeCheck(), berthv1.ConditionGPUFailed: a.checkGPUs,
+			berthv1.ConditionMemoryShortage: a.checkMemoryShortage,
 		},
 	})
 }

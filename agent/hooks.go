@@ -9,9 +9,9 @@ import (
 )
 
 // hooks returns the allocation hooks that change the host, in setup order: volumes, network,
-// devices, load balancers and their relays, peer gateways.
+// devices, load balancers and their relays, peer gateways, and the merging of memory.
 func (a *Agent) hooks() []hook.Hook {
-	return []hook.Hook{a.volumes, a.network, a.devices.Manager, a.balancers, a.relays, &peergateway.Hook{Catalog: a.catalog, Node: a.node.Load, Log: a.log}}
+	return []hook.Hook{a.volumes, a.network, a.devices.Manager, a.balancers, a.relays, &peergateway.Hook{Catalog: a.catalog, Node: a.node.Load, Log: a.log}, a.memory}
 }
 
 // withdraw takes an allocation out of the node's proxies and UDP relays.

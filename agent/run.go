@@ -47,7 +47,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if a.cfg.LogCollector != nil {
 		wg.Go(func() { a.exportLogs(runCtx) })
 	}
-	for _, run := range []func(context.Context){a.runDevices, a.runFabric, a.runConditions, a.sampleUsage, a.runGovernor, a.trimBackupCache} {
+	for _, run := range []func(context.Context){a.runDevices, a.runFabric, a.runConditions, a.sampleUsage, a.runGovernor, a.runMemoryGovernor, a.trimBackupCache} {
 		wg.Go(func() { run(runCtx) })
 	}
 	a.runStorage(runCtx, &wg)

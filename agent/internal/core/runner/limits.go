@@ -145,7 +145,7 @@ func formatLimits(t *drivers.Task) string {
 		return fmt.Sprintf("%s%dm of CPU, %d MiB", standbyPrefix, t.Standby.CPUMilli, t.Standby.MemoryBytes>>20)
 	}
 	var parts []string
-	var memory uint64
+	memory := t.Grant.GetOvercommittedMib()
 	for _, c := range t.Grant.GetCells() {
 		memory += c.GetMemoryMib()
 		if c.GetCpus() != "" {

@@ -3,6 +3,7 @@ package runner
 import (
 	"cmp"
 	"context"
+	"iter"
 
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -47,4 +48,18 @@ func (m *Manager) Allocs() []*berthv1.Alloc {
 		allocs[i] = a.current()
 	}
 	return allocs
+}
+
+// LiveJobs yields the allocations that have not ended, with their jobs.
+func (m *Manager) LiveJobs() iter.Seq2[*berthv1.Alloc, *berthv1.Job] {
+	return func(yield func(*berthv1.Alloc, *berthv1.Job) bool) {
+		for _, a := range m.allAllocs() {
+			a.mu.Lock()
+			current, job := a.cur, a.job
+			a.mu.Unlock()
+			if !a.terminal() && !yield(current, job) {
+				return
+			}
+		}
+	}
 }

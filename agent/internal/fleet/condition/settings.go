@@ -24,7 +24,7 @@ type Settings struct {
 	Paths []string
 	// Uplinks are the interfaces that must have a link. The default is that of the default route.
 	Uplinks []string
-	// ReportOnly makes Report the default action of the built-in conditions, except disk pressure.
+	// ReportOnly makes Report the default action of the built-in conditions, except disk pressure and memory shortage.
 	ReportOnly bool
 	Checks     []Check
 }
@@ -62,7 +62,8 @@ func (s *Settings) Action(name string) string {
 	if s.defines(name) {
 		return Taint
 	}
-	relaxed := s.ReportOnly && name != berthv1.ConditionDiskPressure && slices.Contains(berthv1.BuiltinConditions(), name)
+	relaxed := s.ReportOnly && name != berthv1.ConditionDiskPressure && name != berthv1.ConditionMemoryShortage &&
+		slices.Contains(berthv1.BuiltinConditions(), name)
 	if relaxed || slices.Contains(reportedByDefault, name) {
 		return Report
 	}
