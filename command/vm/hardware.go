@@ -19,6 +19,7 @@ const (
 func vmSet(a *cli.App) *cobra.Command {
 	var cmd *cobra.Command
 	var set berthv1.VM
+	var balloon bool
 	cmd = vmEdit(a, "set VM", "Change a VM's CPU model, or upgrade its virtual hardware",
 		"A VM keeps its hardware until you upgrade it. Asks first if the change restarts the VM.",
 		func(q *berthv1.EditVMRequest, _ *berthv1.VMInfo, _ []string) error {
@@ -29,14 +30,18 @@ func vmSet(a *cli.App) *cobra.Command {
 			if cmd.Flags().Changed("nested") {
 				q.Nested = &set.Nested
 			}
+			if cmd.Flags().Changed("balloon") {
+				q.Balloon = &balloon
+			}
 			if proto.Size(q) == 0 {
-				return problem.New(problem.Invalid, "", "nothing to change").WithRemedy("specify -cpu-model, -nested, -machine-version or -hardware-version")
+				return problem.New(problem.Invalid, "", "nothing to change").WithRemedy("specify -cpu-model, -nested, -balloon, -machine-version or -hardware-version")
 			}
 			return nil
 		})
 	cmd.Example = "  berth vm set db -machine-version 9.2 -hardware-version 2\n  berth vm set db -cpu-model EPYC-Rome-v2 -nested=false"
 	cmd.Flags().StringVar(&set.CpuModel, "cpu-model", "", cpuModelUsage)
 	cmd.Flags().BoolVar(&set.Nested, "nested", false, nestedUsage)
+	cmd.Flags().BoolVar(&balloon, "balloon", false, "let the guest return unused memory, so that its node pool can overcommit it")
 	cmd.Flags().StringVar(&set.MachineVersion, "machine-version", "", "`version` of QEMU's machine type, such as 9.2")
 	cmd.Flags().Uint32Var(&set.HardwareVersion, "hardware-version", 0, "`version` of Berth's virtual hardware: 1 or 2")
 	return cmd

@@ -82,6 +82,7 @@ func printVM(ctx context.Context, a *cli.App, c *client.Client, vm *berthv1.VMIn
 	field("Reason", vm.GetReason())
 	field("Restore", storage.RestoreDetails(vm.GetRestore(), vm.GetReason())...)
 	field("Size", strings.TrimPrefix(vm.GetSize()+": "+formatVMSize(vm.GetCpus(), vm.GetMemoryMib(), vm.GetGpus()), ": "))
+	field("Memory", formatOvercommit(vm))
 	field("Image", vm.GetImage())
 	field("ISO", vm.GetIso())
 	if o := vm.GetOrigin(); o != nil {

@@ -124,6 +124,7 @@ func Show(ctx context.Context, core *cli.App, c *client.Client, name string, lon
 	}
 	a.printNode(n, parkedIncident(ctx, c.Incidents, n.GetHold()))
 	a.printBestEffort(n, allocs)
+	a.printOvercommit(ctx, c, n, allocs)
 	a.printDrivers(n)
 	if len(allocs) == 0 {
 		a.Printf("\nNo allocations on this node are visible to you.\n")

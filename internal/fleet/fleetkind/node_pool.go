@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const maxVMCPURatio = 32
+const maxVMCPURatio, maxVMMemoryRatio = 32, 4
 
 // NodePool is the kind "node_pool". A pool exists as soon as an agent names it, and needs no resource.
 var NodePool = &resource.Kind[*berthv1.NodePoolPolicy]{
@@ -28,6 +28,7 @@ var NodePool = &resource.Kind[*berthv1.NodePoolPolicy]{
 	Validate: validateNodePool,
 	Columns: []resource.Column[*berthv1.NodePoolPolicy]{
 		{Title: "vm cpu ratio", Value: func(p *berthv1.NodePoolPolicy) string { return fmt.Sprint(cmp.Or(p.GetVmCpuRatio(), 1)) }},
+		{Title: "vm memory ratio", Value: func(p *berthv1.NodePoolPolicy) string { return fmt.Sprint(cmp.Or(p.GetVmMemoryRatio(), 1)) }},
 		{Title: "best effort", Value: func(p *berthv1.NodePoolPolicy) string {
 			if b := p.GetBestEffort(); b != nil {
 				return fmt.Sprintf("cpu=%d%%,memory=%d%%", b.GetCpuPercent(), b.GetMemoryPercent())
@@ -55,6 +56,13 @@ func validateNodePool(p *berthv1.NodePoolPolicy) error {
 	if ratio := p.GetVmCpuRatio(); ratio != 0 && !(ratio >= 1 && ratio <= maxVMCPURatio) {
 		return resource.Invalid("vm_cpu_ratio", "the ratio %v is not between 1 and %d", ratio, maxVMCPURatio).WithRemedy("use 4 to run four virtual CPUs per thread")
 	}
+	if ratio := p.GetVmMemoryRatio(); ratio != 0 && !(ratio >= 1 && ratio <= maxVMMemoryRatio) {
+		return resource.Invalid("vm_memory_ratio", "the ratio %v is not between 1 and %d", ratio, maxVMMemoryRatio).
+			WithRemedy("use 1.5 to reserve two thirds of each VM's memory")
+	}
+	if p.GetMergeVmMemory() && p.GetVmMemoryRatio() <= 1 {
+		return resource.Invalid("merge_vm_memory", "only overcommitted VMs are merged").WithRemedy("set vm_memory_ratio above 1")
+	}
 	if err := validateGRES(p.GetGres()); err != nil {
 		return err
 	}
@@ -71,4 +79,9 @@ func validateNodePool(p *berthv1.NodePoolPolicy) error {
 // PoolPolicy returns the policy of a node pool, or nil. get returns a stored resource, or nil.
 func PoolPolicy(get func(*berthv1.ResourceRef) *berthv1.Resource, pool string) *berthv1.NodePoolPolicy {
 	return NodePool.Spec(get(NodePool.Ref("", cmp.Or(pool, "default"))))
+}
+
+// MemoryRatio returns a node pool's vm_memory_ratio, or 1. It is cheaper than PoolPolicy, which decodes the whole spec.
+func MemoryRatio(get func(*berthv1.ResourceRef) *berthv1.Resource, pool string) float64 {
+	return max(get(NodePool.Ref("", cmp.Or(pool, "default"))).GetSpec().GetFields()["vm_memory_ratio"].GetNumberValue(), 1)
 }

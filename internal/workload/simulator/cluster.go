@@ -41,6 +41,7 @@ type Cluster struct {
 	undo    []func()
 	// explanations is how many more casualties get an explanation.
 	explanations int
+	memory       measuredMemory
 }
 
 // explainedNodes limits the nodes that all explanations of a Cluster visit together.

@@ -107,7 +107,9 @@ func (c *Cluster) Place(ctx context.Context, requests []*Request, casualties []C
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	return r.outcome(), nil
+	o := r.outcome()
+	c.checkMemory(o)
+	return o, nil
 }
 
 // timeline returns the times at which the servers act on requests, or none unless some are pending.

@@ -19,6 +19,7 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 	"github.com/berthd/berth/server/internal/fleet/nodepool"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
+	"github.com/berthd/berth/server/internal/fleet/relief"
 	"github.com/berthd/berth/server/internal/fleet/remediation"
 	"github.com/berthd/berth/server/internal/metal"
 )
@@ -38,6 +39,7 @@ type Service struct {
 	plan      func() rebalancer.Loop
 	incidents *remediation.Records
 	repairs   *remediation.Controller
+	relief    *relief.Controller
 }
 
 // New returns the feature, and starts nothing. plan returns the plan loop of the leader's current term.
@@ -47,6 +49,7 @@ func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loo
 	a.Rebalancer, a.incidents = rebalancer.New(a.Ops, h.Log), &remediation.Records{Ops: a.Ops}
 	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Check: a.Checks.Require, Log: h.Log}
 	a.repairs.StorageRisk = func(ctx context.Context, n *berthv1.Node) string { return a.StorageRisk(ctx, n) }
+	a.relief = &relief.Controller{Memory: h.Telemetry.Memory}
 	return a
 }
 
@@ -68,6 +71,7 @@ func (a *Service) Feature() feature.Feature {
 			},
 			"capacity":        a.Capacity.Run,
 			"cluster-checks":  a.Checks.Run,
+			"memory-relief":   func(ctx context.Context) { a.relief.Run(ctx, a.Leader(), a.plan()) },
 			"node-conditions": func(ctx context.Context) { conditions.Controller(a.Leader()).Run(ctx) },
 			"node-pools":      func(ctx context.Context) { nodepool.Run(ctx, a.Leader(), a.Telemetry) },
 			"rebalancing":     func(ctx context.Context) { a.Rebalancer.Run(ctx, a.plan()) },

@@ -25,7 +25,7 @@ func (a *Service) health() feature.HealthSource {
 	var totals usage.Cache
 	return feature.HealthSource{Find: func(ctx context.Context, r *feature.Report) {
 		for n := range r.View.Nodes("") {
-			addNode(r, n)
+			a.addNode(r, n)
 		}
 		for _, in := range a.incidents.All(r.View) {
 			if s := in.GetState(); s == berthv1.Incident_stalled || s == berthv1.Incident_quarantined {
@@ -48,7 +48,7 @@ func (a *Service) health() feature.HealthSource {
 	}}
 }
 
-func addNode(r *feature.Report, n *berthv1.Node) {
+func (a *Service) addNode(r *feature.Report, n *berthv1.Node) {
 	silent := n.GetStatus() != berthv1.Node_ready && !n.IsMachine()
 	maintained := n.GetHold().Counts() && strings.HasPrefix(n.GetHold().GetOwner(), berthv1.MaintenanceOwner)
 	add := func(p feature.Problem) {
@@ -73,6 +73,9 @@ func addNode(r *feature.Report, n *berthv1.Node) {
 		}
 		if c.GetSince() != nil {
 			p.Since = c.GetSince().AsTime()
+		}
+		if c.GetType() == berthv1.ConditionMemoryShortage {
+			a.relief.Describe(r, n, &p)
 		}
 		if c.GetLatched() {
 			p.NextStep = fmt.Sprintf("see berth node status %s, and then reboot it or run berth node clear %[1]s", n.GetName())

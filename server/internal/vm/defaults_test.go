@@ -31,6 +31,7 @@ var heldValues = map[string]string{
 	"networks.model":     `"networks": [{"name": "default", "model": "virtio"}]`,
 	"os":                 `"os": "linux"`, "firmware": `"firmware": "bios"`, "machine": `"machine": "q35"`,
 	"machine_version": `"machine_version": "7.2"`, "hardware_version": `"hardware_version": 1`,
+	"balloon":   `"balloon": false`,
 	"node_pool": `"node_pool": "default"`, "power": `"power": "running"`, "protected": `"protected": true`,
 }
 
@@ -59,7 +60,7 @@ func restarts(t *testing.T, from, to string) bool {
 		next := proto.CloneOf(d.r)
 		next.Spec = resource.Encode(spec)
 		x := newResolver(&feature.Write{View: store.View(), Stored: d.r, Next: next}, d)
-		for _, step := range []func() error{x.versions, x.size, x.network} {
+		for _, step := range []func() error{x.versions, x.balloon, x.size, x.network} {
 			if err := step(); err != nil {
 				t.Fatal(fields, err)
 			}
@@ -90,7 +91,7 @@ func TestStatingWhatIsTrueRestartsNothing(t *testing.T) {
 		}
 	}
 	for _, fields := range []string{
-		`"firmware": "uefi"`, `"machine": "pc"`, `"hardware_version": 2`, `"max_cpus": 2`, `"max_memory_mib": 2048`, `"os": "windows"`,
+		`"firmware": "uefi"`, `"machine": "pc"`, `"hardware_version": 2`, `"max_cpus": 2`, `"max_memory_mib": 2048`, `"os": "windows"`, `"balloon": true`,
 		`"networks": [{"name": "default", "model": "e1000"}]`, `"nats": [{"name": "default"}]`,
 	} {
 		if !restarts(t, "", fields) {

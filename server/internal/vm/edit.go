@@ -122,6 +122,7 @@ func editSpec(d definition, q *berthv1.EditVMRequest) (*berthv1.VM, error) {
 	spec.Cpus, spec.MemoryMib, spec.Boot = cmp.Or(q.GetCpus(), spec.GetCpus()), cmp.Or(q.GetMemoryMib(), spec.GetMemoryMib()), cmp.Or(q.GetBoot(), spec.GetBoot())
 	spec.CpuModel, spec.Nested = *cmp.Or(q.CpuModel, &spec.CpuModel), *cmp.Or(q.Nested, &spec.Nested)
 	spec.MachineVersion, spec.HardwareVersion = cmp.Or(q.GetMachineVersion(), spec.GetMachineVersion()), cmp.Or(q.GetHardwareVersion(), spec.GetHardwareVersion())
+	spec.Balloon = cmp.Or(q.Balloon, spec.Balloon)
 	spec.Iso, spec.Power = *cmp.Or(q.Iso, &spec.Iso), *cmp.Or(q.Power, &spec.Power)
 	spec.Protected, spec.Backup = *cmp.Or(q.Protected, &spec.Protected), editBackup(spec.GetBackup(), q)
 	if spec.PublicIp = *cmp.Or(q.PublicIp, &spec.PublicIp); !spec.GetPublicIp() {

@@ -98,9 +98,9 @@ func (s *service) growVolumes(ctx context.Context, grown []*berthv1.Volume, dryR
 
 func applyEdit(view *state.View, i instance, before *berthv1.VMInfo, q *berthv1.EditVMRequest, restored map[string]*berthv1.VolumeSpec) (*jobEdit, error) {
 	switch {
-	case q.CpuModel != nil || q.Nested != nil || q.GetMachineVersion() != "" || q.GetHardwareVersion() != 0:
+	case q.CpuModel != nil || q.Nested != nil || q.Balloon != nil || q.GetMachineVersion() != "" || q.GetHardwareVersion() != 0:
 		return nil, problem.New(problem.Unsupported, "name", "the CPU model, nesting and hardware versions of a job's VM cannot be edited").
-			WithRemedy("set cpu.model, cpu.nested, machine_version or hardware_version in the job's config")
+			WithRemedy("set cpu.model, cpu.nested, balloon, machine_version or hardware_version in the job's config")
 	case i.job.GetStopped():
 		return nil, problem.New(problem.Conflict, "name", "job %q is stopped, and a new version would start it", i.job.GetName()).WithRemedy("run the job first")
 	case i.job.GetType() == berthv1.Job_batch || i.job.GetType() == berthv1.Job_sysbatch:

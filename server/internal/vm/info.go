@@ -137,6 +137,7 @@ func (x *reader) describe(i instance, stored bool) *berthv1.VMInfo {
 	}
 	if a != nil && !a.Terminal() {
 		info.AllocId, info.Host, info.NodeId, info.CreateTime = a.GetId(), a.GetNodeName(), a.GetNodeId(), a.GetCreateTime()
+		x.describeMemory(info, i, a)
 		behind := t.GetPhase() == berthv1.TaskState_started && t.GetLiveUpdate() != nil && t.GetLiveUpdate().GetAppliedVersion() < a.GetJobVersion()
 		if info.Updating = behind || a.GetJobVersion() != i.job.GetVersion(); info.GetUpdating() && info.GetReason() == "" {
 			info.Reason = strings.TrimSuffix("applying a change: "+t.GetLiveUpdate().GetError(), ": ")

@@ -147,7 +147,7 @@ func (d definition) config(size *berthv1.VMSize) *berthv1.QemuConfig {
 		Firmware: d.firmware(), Tpm: d.tpm(), Boot: bootOrder(spec.GetBoot()), CloudInit: proto.CloneOf(resolved.GetCloudInit()),
 		Cpu:   &berthv1.QemuCpu{Count: size.GetCpus(), Model: literal(spec.GetCpuModel()), Nested: spec.GetNested()},
 		Disks: d.qemuDisks(), Nics: d.qemuNICs(), Uuid: spec.GetUuid(), Machine: spec.GetMachine(),
-		MachineVersion: resolved.GetMachineVersion(), HardwareVersion: resolved.GetHardwareVersion(),
+		MachineVersion: resolved.GetMachineVersion(), HardwareVersion: resolved.GetHardwareVersion(), Balloon: resolved.GetBalloon(),
 		// A drive cannot be added while the VM runs, so it exists even without a medium.
 		Cdroms: []*berthv1.QemuCdrom{{Name: "iso", Image: resolved.GetIso()}},
 	}

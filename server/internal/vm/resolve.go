@@ -67,7 +67,7 @@ func newResolver(w *feature.Write, old definition) resolver {
 }
 
 func (x resolver) run() (definition, error) {
-	for _, step := range []func() error{x.media, x.guest, x.versions, x.cpu, x.size, x.network, x.backup, x.disks} {
+	for _, step := range []func() error{x.media, x.guest, x.versions, x.cpu, x.balloon, x.size, x.network, x.backup, x.disks} {
 		if err := step(); err != nil {
 			return x.definition, err
 		}

@@ -40,6 +40,9 @@ func (d definition) hardware() *berthv1.VM {
 		MaxCpus: spec.GetMaxCpus(), MaxMemoryMib: spec.GetMaxMemoryMib(), Os: spec.GetOs(), Firmware: spec.GetFirmware(), Tpm: spec.GetTpm(), Boot: spec.GetBoot(),
 		Networks: d.networks(), Nats: spec.GetNats(), CpuModel: spec.GetCpuModel(), Nested: spec.GetNested(),
 	}
+	if d.resolved.GetBalloon() {
+		h.Balloon = new(true)
+	}
 	for _, disk := range d.qemuDisks() {
 		block := spec.Disk(disk.GetName())
 		h.Disks = append(h.Disks, &berthv1.VMDisk{Name: disk.GetName(), Volume: block.GetVolume(), ReadOnly: block.GetReadOnly(), Bus: block.GetBus(), BootOrder: block.GetBootOrder()})

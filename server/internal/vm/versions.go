@@ -56,6 +56,9 @@ func (x reverter) revertVersions(reported *berthv1.VMHardware) {
 		x.next.MachineVersion = then
 	}
 	x.next.CpuModel, x.next.Nested = x.then.GetCpuModel(), x.then.GetNested()
+	if then := x.then.GetBalloon(); then != x.resolved.GetBalloon() {
+		x.next.Balloon = &then
+	}
 }
 
 // pinVersions makes a copy keep the versions that the original's host has reported, unless its definition has them.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -55,7 +56,7 @@ func (s nodeService) GetNodeUsage(ctx context.Context, q *berthv1.GetNodeRequest
 		}
 		held := holders(view, node)
 		usage := external.Usage(node, held)
-		usage.Allocs = held
+		usage.Allocs, usage.Memory = held, s.a.telemetry.Memory(node.GetId(), time.Now())
 		return usage, nil
 	})
 }

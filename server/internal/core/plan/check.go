@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 )
 
 // Check predicts what failures, drains and changes would do to the work in a view. It has a private
@@ -33,6 +34,15 @@ func NewCheck(view *state.View, now time.Time) *Check {
 	}
 	rules := newCheckRules(newRestarter(newOverlay(view, nodes), fleetOf(view, now), now))
 	return &Check{rules: rules, cluster: simulator.NewCluster(rules.fleet, nodes, rules, now)}
+}
+
+// Measure makes the Check consider what overcommitted VMs use, and what their nodes can spare. It returns c, and must precede
+// all other calls. measured may be nil.
+func (c *Check) Measure(measured *telemetry.Store) *Check {
+	if now := time.Now(); measured != nil {
+		c.cluster.Measure(func(nodeID string) *berthv1.NodeMemory { return measured.Memory(nodeID, now) })
+	}
+	return c
 }
 
 // Mark returns a function that undoes all later calls of Apply.

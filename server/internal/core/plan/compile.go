@@ -15,7 +15,10 @@ func compileGroup(view *state.View, spec *berthv1.Job, group *berthv1.Group, ran
 	if ranked && !IsExternal(spec) {
 		group = spec.WithRendezvousPort(group)
 	}
-	return scheduler.CompileWith(spec, group, scheduler.Options{Physical: physicalNetworks(view, spec.GetNamespace(), group), VMCPURatio: vmCPURatio(view, spec, group)})
+	pool := vmPolicy(view, spec, group)
+	return scheduler.CompileWith(spec, group, scheduler.Options{
+		Physical: physicalNetworks(view, spec.GetNamespace(), group), VMCPURatio: pool.GetVmCpuRatio(), VMMemoryRatio: pool.GetVmMemoryRatio(),
+	})
 }
 
 // relaxLocality wraps a compiler, so that a gang stops waiting for its locality once the job has waited long enough.

@@ -10,22 +10,25 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
-// vmCPURatio returns the ratio by which a group's VMs are overcommitted, or 0. An external scheduler
+// vmPolicy returns the policy by which a group's VMs are overcommitted, or nil. An external scheduler
 // grants what the spec requests.
-func vmCPURatio(view *state.View, spec *berthv1.Job, group *berthv1.Group) float64 {
+func vmPolicy(view *state.View, spec *berthv1.Job, group *berthv1.Group) *berthv1.NodePoolPolicy {
 	if IsExternal(spec) || !slices.ContainsFunc(group.GetTasks(), (*berthv1.Task).HasVirtualCPUs) {
-		return 0
+		return nil
 	}
-	return fleetkind.PoolPolicy(view.Resource, spec.GetNodePool()).GetVmCpuRatio()
+	return fleetkind.PoolPolicy(view.Resource, spec.GetNodePool())
 }
 
-// applyPoolChange recompiles all groups and retries the blocked jobs if a pool's VM CPU ratio has
+// applyPoolChange recompiles all groups and retries the blocked jobs if a pool's ratio for VMs has
 // changed. Existing grants keep their size.
 func (l *Loop) applyPoolChange(c *state.Change, now time.Time) {
 	before, _ := c.Before().(*berthv1.Resource)
 	after, _ := c.Item().(*berthv1.Resource)
-	if cmp.Or(after, before).GetKind() != fleetkind.NodePool.Name ||
-		fleetkind.NodePool.Spec(before).GetVmCpuRatio() == fleetkind.NodePool.Spec(after).GetVmCpuRatio() {
+	if cmp.Or(after, before).GetKind() != fleetkind.NodePool.Name {
+		return
+	}
+	old, next := fleetkind.NodePool.Spec(before), fleetkind.NodePool.Spec(after)
+	if old.GetVmCpuRatio() == next.GetVmCpuRatio() && old.GetVmMemoryRatio() == next.GetVmMemoryRatio() {
 		return
 	}
 	for _, j := range l.jobs {

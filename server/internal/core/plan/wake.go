@@ -2,9 +2,11 @@ package plan
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/workload/queuepolicy"
 	"github.com/berthd/berth/internal/workload/slurm"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -264,6 +266,10 @@ func (b *nodeBounds) compute(priority uint32) *scheduler.Use {
 		if h.Ending || h.Priority < priority || priority > 0 && l.quotas.borrowers[h.Alloc.GetNamespace()] {
 			free.Add(scheduler.UseOf(h.Alloc.GetAssignment()))
 		}
+	}
+	// The needs of waiting jobs are in the units of quotas, which count overcommitted memory too.
+	if ratio := fleetkind.MemoryRatio(l.view.Resource, l.nodes[b.node].GetPool()); ratio > 1 {
+		free.MemoryMiB = uint64(math.Ceil(float64(free.MemoryMiB) * ratio))
 	}
 	return &free
 }

@@ -106,11 +106,11 @@ func outdated(view *state.View) (changes []*berthv1.NodesChanged) {
 	return changes
 }
 
-// tainting returns the sorted types of the conditions whose taints can be relaxed. Disk pressure is
-// never a false alarm.
+// tainting returns the sorted types of the conditions whose taints can be relaxed. Disk pressure and a
+// memory shortage are never false alarms.
 func tainting(n *berthv1.Node, alarm *berthv1.NodeCondition) (types []string) {
 	for _, c := range n.GetConditions() {
-		if c.GetStopsPlacement() && c.GetType() != berthv1.ConditionDiskPressure && c.GetType() != berthv1.ConditionBMCAlarm {
+		if c.GetStopsPlacement() && !slices.Contains([]string{berthv1.ConditionDiskPressure, berthv1.ConditionMemoryShortage, berthv1.ConditionBMCAlarm}, c.GetType()) {
 			types = append(types, c.GetType())
 		}
 	}

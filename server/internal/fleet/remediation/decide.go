@@ -167,7 +167,8 @@ func (r *round) faultsOf(n *berthv1.Node) (faults []*berthv1.NodeCondition) {
 		return []*berthv1.NodeCondition{{Type: berthv1.ConditionNodeSilent, Message: "the node's heartbeats have timed out", Since: n.GetStatusTime()}}
 	}
 	for _, c := range n.GetConditions() {
-		if c.GetStopsPlacement() || slices.ContainsFunc(r.Policies, func(p Policy) bool { return p.rule([]*berthv1.NodeCondition{c}) != nil && p.selects(n) }) {
+		isFault := c.GetStopsPlacement() && c.GetType() != berthv1.ConditionMemoryShortage // which moving VMs corrects
+		if isFault || slices.ContainsFunc(r.Policies, func(p Policy) bool { return p.rule([]*berthv1.NodeCondition{c}) != nil && p.selects(n) }) {
 			faults = append(faults, c)
 		}
 	}

@@ -72,7 +72,8 @@ type Store struct {
 	services map[Service]*service
 	volumes  map[string]*history // by series
 	calls    map[edge]*calls
-	offers   map[string]offer // by node ID
+	offers   map[string]offer  // by node ID
+	memory   map[string]memory // by node ID
 	onDemand func(Service)
 }
 
@@ -89,6 +90,7 @@ func (s *Store) reset() {
 	s.allocs, s.nodes = map[state.AllocID]Sample{}, map[string]*nodeHistory{}
 	s.groups, s.services = map[Group]*history{}, map[Service]*service{}
 	s.offers, s.calls, s.volumes = map[string]offer{}, map[edge]*calls{}, map[string]*history{}
+	s.memory = map[string]memory{}
 }
 
 // Lead deletes expired data until ctx is cancelled, and then saves the history and empties the memory.
@@ -123,6 +125,7 @@ func (s *Store) prune(now time.Time) {
 	maps.DeleteFunc(s.volumes, func(_ string, h *history) bool { return now.Sub(h.last) > 2*maxPeriod })
 	maps.DeleteFunc(s.calls, func(_ edge, c *calls) bool { return now.Sub(c.last) > CallRetention })
 	maps.DeleteFunc(s.offers, func(_ string, o offer) bool { return o.expires.Before(now) })
+	maps.DeleteFunc(s.memory, func(_ string, m memory) bool { return m.expired(now) })
 }
 
 // Record stores reports that arrived at now. It ignores the parts that a node may not report.
@@ -135,6 +138,7 @@ func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.Usag
 			s.recordAllocs(view, r, now, period)
 		}
 		s.recordOffer(r, now)
+		s.recordMemory(r, now)
 		s.recordDenied(view, r, now)
 		demand = append(demand, s.recordTraffic(view, r, now)...)
 	}
