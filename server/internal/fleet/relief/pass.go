@@ -14,7 +14,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/workload/vmname"
 )
 
 // pass is one attempt to relieve all nodes.
@@ -138,7 +137,7 @@ func (p *pass) hasOvercommittedVMs(nodeID string) bool {
 
 // move offers a VM to the destinations that can hold it. It returns why it stays, or "" if it has left or may leave soon.
 func (p *pass) move(ctx context.Context, a *berthv1.Alloc, vm *berthv1.VMMemory, destinations []destination) (obstacle string) {
-	name, needs := vmname.Of(p.view.Job(a.GetNamespace(), a.GetJob()), a), vm.GetUsedMib()+vm.GetBalloonMib()
+	name, needs := a.GetNamespace()+"/"+a.Name(), vm.GetUsedMib()+vm.GetBalloonMib()
 	for _, t := range a.GetTasks() {
 		if t.GetStays() != nil {
 			return fmt.Sprintf("%s cannot migrate live: %s", name, t.GetStays().GetReason())

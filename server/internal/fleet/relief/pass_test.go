@@ -1,0 +1,74 @@
+package relief
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
+)
+
+func TestByUrgency(t *testing.T) {
+	m := &berthv1.NodeMemory{ShortageMib: 500}
+	for _, used := range []uint64{100, 900, 400, 600, 50} {
+		m.Vms = append(m.Vms, &berthv1.VMMemory{UsedMib: used, Paused: used == 50})
+	}
+	var got []uint64
+	for _, vm := range byUrgency(m) {
+		got = append(got, vm.GetUsedMib())
+	}
+	if want := []uint64{50, 600, 900, 400, 100}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// refusing is a plan loop that records its requests, and refuses the nodes whose IDs start with "unfit".
+type refusing struct{ asked []string }
+
+func (r *refusing) Migrate(_ context.Context, _ *berthv1.Alloc, nodeID string, restart bool) (*berthv1.CommittedPlacement, error) {
+	if r.asked = append(r.asked, nodeID); restart || strings.HasPrefix(nodeID, "unfit") {
+		return nil, problem.New(problem.Conflict, "", "the node lacks the VM's CPU model")
+	}
+	return &berthv1.CommittedPlacement{}, nil
+}
+
+func TestMoveTriesNodesWithSpareMemory(t *testing.T) {
+	spare := map[string]uint64{"unfit": 9000, "roomy": 5000, "enough": 1500, "tight": 1499, "other-pool": 9999, "short": 9999}
+	store, mover, h, start := state.New(), &refusing{}, newHistory(), time.Now()
+	store.Update(1, start, func(tx *state.Tx) {
+		for id := range spare {
+			n := &berthv1.Node{Id: id, Name: id, Status: berthv1.Node_ready}
+			if id == "other-pool" {
+				n.Pool = "other"
+			} else if id == "short" {
+				n.SetConditions([]*berthv1.NodeCondition{{Type: berthv1.ConditionMemoryShortage, StopsPlacement: true}})
+			}
+			tx.PutNode(n)
+		}
+	})
+	a := &berthv1.Alloc{Id: "vm", Namespace: "shop", Job: "db", Group: "g", NodeId: "source"}
+	for _, step := range []struct {
+		after           time.Duration
+		asked, obstacle string
+	}{
+		{0, "[unfit roomy]", ""},
+		{settleTime, "[enough]", ""}, // the first migration has failed
+		{2 * settleTime, "[]", "the node lacks the VM's CPU model"},
+		{retryAfter, "[unfit roomy]", ""},
+	} {
+		p := &pass{history: h, view: store.View(), now: start.Add(step.after), mover: mover, log: slog.New(slog.DiscardHandler)}
+		p.memory = func(id string, _ time.Time) *berthv1.NodeMemory { return &berthv1.NodeMemory{SpareMib: spare[id]} }
+		p.expire(p.now)
+		mover.asked = nil
+		obstacle := p.move(t.Context(), a, &berthv1.VMMemory{UsedMib: 1000, BalloonMib: 500}, p.destinations(&berthv1.Node{Id: "source"}))
+		if asked := fmt.Sprint(mover.asked); asked != step.asked || obstacle != step.obstacle {
+			t.Errorf("after %s: asked %s with the obstacle %q; want %s and %q", step.after, asked, obstacle, step.asked, step.obstacle)
+		}
+	}
+}
