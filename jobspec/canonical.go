@@ -44,6 +44,10 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 
 	"berth.v1.VM.backup": true, // no scheduled backups
 
+	"berth.v1.NodePoolPolicy.best_effort": true, // the nodes offer nothing
+	"berth.v1.NodePoolPolicy.power":       true, // the hosts stay on
+	"berth.v1.NodePoolPolicy.borrow":      true, // the pool takes no machines
+
 	"berth.v1.ProjectTemplate.quota":          true, // the built-in one
 	"berth.v1.ProjectTemplate.limits":         true,
 	"berth.v1.ProjectTemplate.network":        true,
