@@ -146,7 +146,7 @@ func inMemoryLab(t *testing.T, test func(*memoryLab)) {
 
 func memoryJob(name string) *berthv1.Job {
 	job := withMemory(withConfig(service(name, 1), map[string]any{"kernel": "/boot/kernel", "balloon": true}), guestMiB)
-	job.Groups[0].Tasks[0].Driver = "qemu"
+	job.Groups[0].Tasks[0].Driver, job.Groups[0].Ephemeral = "qemu", true
 	return job
 }
 
@@ -251,9 +251,22 @@ func TestShortageMovesVMs(t *testing.T) {
 			t.Errorf("x started at %s and then at %s; the problem is %v\n%s", began, now, l.shortage(), l.describe())
 		}
 
+		// By their reservations, the VMs of either host fit on the other.
+		for _, step := range []struct {
+			needs uint64
+			want  string
+		}{{4000, "cannot spare the"}, {1000, ""}} {
+			l.use("x", step.needs, 0)
+			l.pass(70 * time.Second)
+			report, err := berthv1.NewCapacityServiceClient(l.conn()).GetCapacity(l.t.Context(), &berthv1.GetCapacityRequest{})
+			l.must(report, err)
+			if text := report.String(); !strings.Contains(text, step.want) || step.want == "" && strings.Contains(text, "cannot spare") {
+				t.Errorf("while x uses %d MiB, the report is %s", step.needs, text)
+			}
+		}
+
 		// Without the ratio, the VMs keep their grants and their protection, and move only to where they fit in full.
 		l.delete("node_pool", "default")
-		l.use("x", 1000, 0)
 		l.use("y", 4000, 0)
 		l.use("z", 4050, 0)
 		l.pass(time.Minute)

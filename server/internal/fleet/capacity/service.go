@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/lib/delay"
 	"github.com/berthd/berth/internal/lib/panics"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -71,7 +72,23 @@ func New(h *feature.Host) *Service {
 
 // Simulate returns a simulation of a state with the servers' current status.
 func (s *Service) Simulate(ctx context.Context, view *state.View) *Simulation {
-	return NewSimulation(view, time.Now(), s.raft(ctx), s.Sources)
+	return s.simulate(view, time.Now(), s.raft(ctx))
+}
+
+func (s *Service) simulate(view *state.View, now time.Time, raft *berthv1.GetRaftResponse) *Simulation {
+	sim := NewSimulation(view, now, raft, s.Sources)
+	sim.measured = s.h.Telemetry
+	return sim
+}
+
+// overcommits reports whether a result depends on measured memory, which changes without the state.
+func overcommits(view *state.View) bool {
+	for r := range view.Resources(fleetkind.NodePool.Name, "") {
+		if fleetkind.MemoryRatio(view.Resource, r.GetName()) > 1 {
+			return true
+		}
+	}
+	return false
 }
 
 // raft returns the Raft status, or nil, which makes the quorum unknown.
@@ -99,7 +116,7 @@ func (s *Service) Run(ctx context.Context) {
 	}()
 	for delay.Sleep(ctx, max(settleTime, s.restLeft())) == nil {
 		watch := s.h.Store.Watch(topics...)
-		if s.h.Store.NodeCount() < 2 || s.refresh(ctx) { // a single host has no margin to lose
+		if s.h.Store.NodeCount() < 2 || s.refresh(ctx) && !overcommits(s.h.Store.View()) { // a single host has no margin to lose
 			select {
 			case <-ctx.Done():
 			case <-watch.C:
@@ -120,8 +137,9 @@ func (s *Service) restLeft() time.Duration {
 // the result now covers the state at the time of the call.
 func (s *Service) refresh(ctx context.Context) bool {
 	revision, raft := s.h.Store.Revision(), s.raft(ctx)
+	measured, start := overcommits(s.h.Store.View()), time.Now()
 	current := func(r *Result) bool {
-		return r != nil && r.Revision >= revision && slices.Equal(r.voters, votersOf(raft))
+		return r != nil && r.Revision >= revision && slices.Equal(r.voters, votersOf(raft)) && !(measured && start.Sub(r.Time) >= settleTime)
 	}
 	latest, _ := s.Latest()
 	if current(latest) {
@@ -157,7 +175,7 @@ func (s *Service) check(raft *berthv1.GetRaftResponse) {
 	next := &Result{Time: time.Now(), Revision: view.Revision(), voters: votersOf(raft)}
 	var err error
 	panicked := panics.Catch(s.h.Log, panics.Scheduler, func() {
-		sim := NewSimulation(view, next.Time, raft, s.Sources)
+		sim := s.simulate(view, next.Time, raft)
 		next.Failures, err = sim.Fail(s.h.Lifetime, slices.Concat(sim.Hosts(), sim.Racks())...)
 	})
 	for _, f := range next.Failures {

@@ -19,6 +19,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/telemetry"
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
@@ -30,13 +31,16 @@ type Simulation struct {
 	sources   func() []func(*feature.Loss)
 	// owners are the kinds whose instances a source reports.
 	owners []string
+	// measured has the real use of overcommitted memory. It is nil outside the leader.
+	measured *telemetry.Store
 	// stopped has the IDs of the nodes and servers that do not run.
 	stopped func() map[string]bool
 }
 
 // NewSimulation returns a simulation of a state. raft is nil if the servers are unknown.
 func NewSimulation(view *state.View, now time.Time, raft *berthv1.GetRaftResponse, sources []feature.LossSource) *Simulation {
-	s := &Simulation{view: view, placement: sync.OnceValue(func() *plan.Check { return plan.NewCheck(view, now) })}
+	s := &Simulation{view: view}
+	s.placement = sync.OnceValue(func() *plan.Check { return plan.NewCheck(view, now).Measure(s.measured) })
 	s.servers = sync.OnceValue(func() *servers { return locateServers(view, raft) })
 	s.sources = sync.OnceValue(func() (prepared []func(*feature.Loss)) {
 		for _, source := range sources {
