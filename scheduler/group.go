@@ -136,12 +136,13 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	return g, nil
 }
 
-// GroupCount returns a group's number of instances, which defaults to 1.
+// GroupCount returns a group's number of active instances, which defaults to 1. It is 0 while the group
+// rests in a time share.
 func GroupCount(g *berthv1.Group) int {
-	if g.Count == nil {
-		return 1
+	if g.Resting() {
+		return 0
 	}
-	return int(g.GetCount())
+	return int(g.DeclaredCount())
 }
 
 // compileChecks separates the static checks, which depend only on the node, from the constraints
@@ -156,7 +157,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	g.checks = newStaticChecks(job, drivers, g.checks.physical)
 	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = tenancy.GroupRequirement(job, group)
-	g.checks.standby, g.checks.bestEffort = group.GetScaling().GetStandby() > 0, group.GetBestEffort()
+	g.checks.standby, g.checks.bestEffort = group.GetScaling().GetStandby() > 0 || group.GetTimeShare() != nil, group.GetBestEffort()
 	if g.options.Stopped {
 		g.checks.stoppable, g.checks.bestEffort = stoppableDrivers(group), false
 	}

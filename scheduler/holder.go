@@ -61,6 +61,14 @@ func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 	return h
 }
 
+// InGroup adjusts the holder for its group, whose job has the given priority. An instance of a time share holds the
+// capacity for its next turn, so it keeps that priority on standby.
+func (h *Holder) InGroup(g *berthv1.Group, priority uint32) {
+	if g.SharesTime(h.Alloc.GetIndex()) {
+		h.Standby, h.Priority = false, priority
+	}
+}
+
 // Milli returns the allocation's shared and exclusive CPU in millicores.
 func (h Holder) Milli() uint64 { return h.milli }
 

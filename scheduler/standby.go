@@ -27,26 +27,49 @@ func GroupSize(job *berthv1.Job, g *berthv1.Group) int { return GroupCount(g) + 
 // hugepages or a VFIO device. Swap on zram occupies memory that the scheduler does not count, so the operator must
 // reserve it on the agent.
 func (f *Fleet) Reduce(g *berthv1.Group, a *berthv1.Alloc) (*berthv1.Assignment, error) {
-	slot, ok := f.slots[a.GetNodeId()]
-	if !ok {
+	if _, ok := f.slots[a.GetNodeId()]; !ok {
 		return nil, misfit(NodeGone, "node_id", "node %q not found", a.GetNodeId())
 	}
-	usage, old := f.nodes[slot].usage, a.GetAssignment()
-	f.release(slot, old)
-	to := reduced(g, old, usage)
-	grant, err := GrantOf(to)
-	if err == nil {
-		err = usage.Add(&grant) // fails on a node that has shrunk
-	}
-	if err == nil {
-		usage.Remove(&grant)
-	}
-	f.hold(slot, old)
-	if err != nil {
+	to := f.standbyGrant(g, a)
+	if err := f.checkRegrant(a, to); err != nil { // fails on a node that has shrunk
 		return nil, misfitOf(err)
 	}
 	f.swapGrant(a, to)
 	return to, nil
+}
+
+// standbyGrant returns the grant that Reduce applies. The allocation may already have a reduced grant.
+func (f *Fleet) standbyGrant(g *berthv1.Group, a *berthv1.Alloc) *berthv1.Assignment {
+	slot, full := f.slots[a.GetNodeId()], a.GetAssignment()
+	if a.Reduced() {
+		full = proto.CloneOf(full)
+		full.Tasks, full.Standby = full.ActiveTasks(), nil
+	}
+	f.release(slot, a.GetAssignment())
+	defer f.hold(slot, a.GetAssignment())
+	return reduced(g, full, f.nodes[slot].usage)
+}
+
+// checkRegrant returns an error unless a grant fits an allocation's node in place of its current one.
+func (f *Fleet) checkRegrant(a *berthv1.Alloc, to *berthv1.Assignment) error {
+	slot := f.slots[a.GetNodeId()]
+	grant, err := GrantOf(to)
+	if err != nil {
+		return err
+	}
+	f.release(slot, a.GetAssignment())
+	defer f.hold(slot, a.GetAssignment())
+	if err := f.nodes[slot].usage.Add(&grant); err != nil {
+		return err
+	}
+	f.nodes[slot].usage.Remove(&grant)
+	return nil
+}
+
+// milliOf returns the shared and exclusive CPU of a valid grant in millicores.
+func milliOf(c *berthv1.CellGrant) uint64 {
+	exclusive, _ := topology.ParseCPUSet(c.GetCpus())
+	return uint64(c.GetCpuMilli()) + 1000*uint64(exclusive.Count())
 }
 
 // reduced returns the standby form of a grant. u must not include the grant.
@@ -56,8 +79,7 @@ func reduced(g *berthv1.Group, full *berthv1.Assignment, u *topology.Usage) *ber
 	for _, task := range to.GetTasks() {
 		freed := uint64(0)
 		for _, c := range task.GetCells() {
-			exclusive, _ := topology.ParseCPUSet(c.GetCpus()) // the grant is valid
-			c.Cpus, c.CpuMilli = "", uint32(fraction(uint64(c.GetCpuMilli())+1000*uint64(exclusive.Count()), standbyCPUShare))
+			c.Cpus, c.CpuMilli = "", uint32(fraction(milliOf(c), standbyCPUShare))
 			freed += c.GetMemoryMib() - fraction(c.GetMemoryMib(), standbyMemoryShare)
 		}
 		switch {

@@ -79,8 +79,9 @@ func (x *Job) KeepCounts(stored *Job) {
 }
 
 // InheritCounts is KeepCounts for a new version. An idle group starts one instance, because its
-// deployment would otherwise succeed without running the version.
+// deployment would otherwise succeed without running the version. The groups stay in their time shares.
 func (x *Job) InheritCounts(stored *Job) {
+	x.keepTimeShares(stored)
 	x.KeepCounts(stored)
 	for _, g := range x.GetGroups() {
 		if stored.GroupNamed(g.GetName()) != nil && len(g.GetScaling().GetTargets()) > 0 && g.GetCount() == 0 {
@@ -89,9 +90,10 @@ func (x *Job) InheritCounts(stored *Job) {
 	}
 }
 
-// SameCounts reports whether the groups of two jobs have the same counts and standby counts.
+// SameCounts reports whether the groups of two jobs have the same counts, standby counts and roles in time shares.
 func (x *Job) SameCounts(other *Job) bool {
 	return slices.EqualFunc(x.GetGroups(), other.GetGroups(), func(a, b *Group) bool {
-		return a.GetCount() == b.GetCount() && a.DesiredStandby() == b.DesiredStandby()
+		return a.GetCount() == b.GetCount() && a.DesiredStandby() == b.DesiredStandby() &&
+			a.Resting() == b.Resting() && slices.Equal(a.GetTimeShare().GetJobs(), b.GetTimeShare().GetJobs())
 	})
 }

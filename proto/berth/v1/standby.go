@@ -26,9 +26,13 @@ func (x *Job) StandbyObstacle(g *Group) string {
 }
 
 // StandbyOf returns the number of standby instances of a group of the job. They have the indexes
-// after the group's count.
+// after the group's count, or all indexes if the group is resting.
 func (x *Job) StandbyOf(g *Group) uint32 {
-	if n := g.DesiredStandby(); n > 0 && x.StandbyObstacle(g) == "" {
+	n := g.DesiredStandby()
+	if g.Resting() {
+		n += g.DeclaredCount()
+	}
+	if n > 0 && x.StandbyObstacle(g) == "" {
 		return n
 	}
 	return 0
