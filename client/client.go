@@ -78,6 +78,7 @@ type Client struct {
 	HostDisks    berthv1.HostDiskServiceClient
 	Ceph         berthv1.CephServiceClient
 	Replications berthv1.ReplicationServiceClient
+	TimeShares   berthv1.TimeShareServiceClient
 	Networks     berthv1.NetworkServiceClient
 	Health       berthv1.HealthServiceClient
 	Capacity     berthv1.CapacityServiceClient
@@ -154,6 +155,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		HostDisks:    berthv1.NewHostDiskServiceClient(conn),
 		Ceph:         berthv1.NewCephServiceClient(conn),
 		Replications: berthv1.NewReplicationServiceClient(conn),
+		TimeShares:   berthv1.NewTimeShareServiceClient(conn),
 		Networks:     berthv1.NewNetworkServiceClient(conn),
 		Health:       berthv1.NewHealthServiceClient(conn),
 		Capacity:     berthv1.NewCapacityServiceClient(conn),

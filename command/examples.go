@@ -93,6 +93,7 @@ var examples = map[string][]string{
 	"namespace apply":       {"berth namespace apply -quota cpu=64,memory=256GiB,gpu=8 research"},
 	"reservation create":    {"berth reservation create -count 4 -job training -end 48h big-run"},
 	"operator keyring wrap": {"berth operator keyring wrap -url https://bao.example.com:8200 -key berth -service-token-file /run/berth-token/token"},
+	"timeshare switch":      {"berth timeshare switch office", "berth timeshare switch office night -hold 2h"},
 	"sidecar revert":        {"berth sidecar revert logs"},
 
 	"login":        {"berth login -addr https://berth.example.org:7460 -ca-cert cluster-ca.pem"},

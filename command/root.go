@@ -31,6 +31,7 @@ import (
 	"github.com/berthd/berth/command/workload/job"
 	"github.com/berthd/berth/command/workload/queue"
 	"github.com/berthd/berth/command/workload/slurm"
+	"github.com/berthd/berth/command/workload/timeshare"
 	"github.com/berthd/berth/internal/lib/program"
 )
 
@@ -80,6 +81,7 @@ var sections = []section{
 		{"alloc", alloc.Commands},
 		{"deployment", job.DeploymentCommands},
 		{"sidecar", job.SidecarCommands},
+		{"timeshare", timeshare.Commands},
 		{"service", traffic.ServiceCommands},
 		{"mesh", traffic.MeshCommands},
 		{"network", network.Commands},

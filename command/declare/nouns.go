@@ -28,6 +28,7 @@ var nouns = map[string]noun{
 	"policy":       {status: "policy status", delete: "policy delete"},
 	"reservation":  {status: "reservation status", delete: "reservation delete"},
 	"sidecar":      {status: "sidecar status"},
+	"time_share":   {status: "timeshare status"},
 	"var":          {delete: "var delete"},
 	"vm":           {status: "vm status", delete: "vm delete --detach", confirms: true},
 	"volume":       {status: "volume status", delete: "volume delete", confirms: true},

@@ -100,6 +100,8 @@ var callRules = map[string]callRule{
 
 	"SlurmService": {harmless: "concerns only exec and container tasks"},
 
+	"TimeShareService": {harmless: "changes only the CPU and memory of instances"},
+
 	"ReplicationService": {harmless: "needs a second site; see TestStorageSecondSite"},
 
 	"PeeringService/CreatePeeringToken": {harmless: "affects no allocation"},

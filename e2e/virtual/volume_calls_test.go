@@ -79,6 +79,8 @@ var volumeRules = map[string]volumeRule{
 
 	"HostDiskService": {harmless: "exercised by TestStorageOnHosts"},
 
+	"TimeShareService": {harmless: "changes only the CPU and memory of instances"},
+
 	"ReplicationService": {harmless: "exercised by TestStorageSecondSite"},
 
 	"NamespaceService/DeleteNamespace": modelledBy(opReplaceTenant),

@@ -55,7 +55,7 @@ var areas = []area{
 	{
 		name: "workload", packages: "agent drivers",
 		tests: "alloc autoscale batch disk dispatched guard idle interactive job lifecycle plugin recurring resize roles rollout schedule " +
-			"sidecar slurm standby sticky template wait_for",
+			"sidecar slurm standby sticky template time_share wait_for",
 		needs: "utilities qemu containers prometheus slurm slurm-clients apptainer",
 	},
 	{name: "container", packages: "drivers/container", tests: "bridge convert", needs: "utilities containers lab stargz"},

@@ -61,6 +61,7 @@ export const cases: Record<string, Case> = {
     edit: { drain_timeout: "600s" },
   },
   cluster_check: { edit: null }, // it cannot change
+  time_share: { edit: { on_demand: true } },
   idle_gpu_policy: { edit: { stop_services: true } },
   rebalance_policy: { edit: { dry_run: true } },
   remediation: { spec: { paused: true }, edit: { max_nodes: 2 } },

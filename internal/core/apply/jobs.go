@@ -65,15 +65,15 @@ func (h jobs) outdated(ctx context.Context, allocID string, job *berthv1.Job) bo
 	return err == nil && (alloc.GetJobVersion() < job.GetVersion() || alloc.Updating())
 }
 
-// declared returns a job without the counts that the autoscaler owns, so that scaling does not change
-// an export.
+// declared returns a job without the counts that the autoscaler owns and without its turns in time shares, so that
+// scaling does not change an export.
 func declared(job *berthv1.Job) *berthv1.Job {
-	if !slices.ContainsFunc(job.GetGroups(), (*berthv1.Group).Autoscaled) {
+	if !slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return g.Autoscaled() || g.GetTimeShare() != nil }) {
 		return job
 	}
 	job = proto.CloneOf(job)
 	for _, g := range job.GetGroups() {
-		if g.Autoscaled() {
+		if g.TimeShare = nil; g.Autoscaled() {
 			g.Count, g.StandbyCount = nil, nil
 		}
 	}

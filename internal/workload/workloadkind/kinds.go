@@ -1,5 +1,5 @@
 // Package workloadkind declares the kinds of the feature workload:
-// sidecars, admission webhooks, metrics sources, idle GPU policies and workload defaults.
+// sidecars, admission webhooks, metrics sources, idle GPU policies, time shares and workload defaults.
 package workloadkind
 
 import "github.com/berthd/berth/internal/core/resource"
@@ -11,6 +11,7 @@ func Kinds() []resource.Definition {
 		IdleGPUPolicy,
 		MetricsSource,
 		Sidecar,
+		TimeShare,
 		WorkloadDefaults,
 	}
 }

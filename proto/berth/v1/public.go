@@ -9,6 +9,6 @@ func PublicFiles() []protoreflect.FileDescriptor {
 		File_berth_v1_health_proto, File_berth_v1_history_proto, File_berth_v1_project_proto,
 		File_berth_v1_machine_api_proto, File_berth_v1_usage_proto, File_berth_v1_backup_proto, File_berth_v1_recycle_proto, File_berth_v1_volume_proto, File_berth_v1_device_proto,
 		File_berth_v1_resource_proto, File_berth_v1_network_api_proto, File_berth_v1_certificate_proto, File_berth_v1_incident_proto, File_berth_v1_image_policy_proto,
-		File_berth_v1_replication_proto, File_berth_v1_slurm_api_proto,
-		File_berth_v1_pack_proto, File_berth_v1_pack_catalogue_proto, File_berth_v1_vm_api_proto, File_berth_v1_host_disk_proto, File_berth_v1_ceph_proto}
+		File_berth_v1_replication_proto, File_berth_v1_slurm_api_proto, File_berth_v1_time_share_proto,
+		File_berth_v1_pack_proto, File_berth_v1_pack_catalogue_proto, File_berth_v1_vm_api_proto, File_berth_v1_host_disk_proto, File_berth_v1_ceph_proto, File_berth_v1_capacity_proto, File_berth_v1_pool_power_proto}
 }

@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/workload/timeshare"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 
 func (a *Service) health() feature.HealthSource {
 	oldDefaults := []func(*feature.Report){findHostUsers, findUncountedMIG, findOldExecTasks, findSharedIMEX}
-	return feature.HealthSource{Kinds: []string{workloadkind.Sidecar.Name}, OldDefaults: oldDefaults, Find: func(_ context.Context, r *feature.Report) {
+	return feature.HealthSource{Kinds: []string{workloadkind.Sidecar.Name, workloadkind.TimeShare.Name}, OldDefaults: oldDefaults, Find: func(_ context.Context, r *feature.Report) {
 		for job := range r.View.Jobs("", "") {
 			addIdleGPUs(r, job)
 			// A parent reports the latest result of its runs, and the exit code of a session or a Slurm job is for its user.
@@ -37,6 +38,7 @@ func (a *Service) health() feature.HealthSource {
 				addJob(r, job, a.Core.JobHealth(r.View, job))
 			}
 		}
+		timeshare.FindProblems(r)
 		r.Unready(workloadkind.Sidecar.About(), func(res *berthv1.Resource, p *feature.Problem) {
 			p.Critical, p.NextStep = false, "berth sidecar status "+res.GetName()
 			p.Settling = p.Settling || res.GetStatus().GetObservedGeneration() == res.GetGeneration() && workloadkind.SidecarStatus(res).GetState() == workloadkind.SidecarUpdating

@@ -73,7 +73,7 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 			return nil, problem.New(problem.Invalid, "count", "group %q may have %d to %d instances, not %d", g.GetName(), b.GetMin(), b.GetMax(), event.GetCount()).
 				WithRemedy("choose a count within the group's scaling block, or submit the job with other bounds")
 		}
-		event.Previous = countOf(g)
+		event.Previous = g.DeclaredCount()
 		g.Count = proto.Uint32(event.GetCount())
 		return scaled, invalid(jobspec.Validate(scaled))
 	}
@@ -95,7 +95,7 @@ func keepCounts(job, sent, stored *berthv1.Job) *berthv1.Job {
 		count := uint32(1)
 		for _, old := range stored.GetGroups() {
 			if old.GetName() == g.GetName() {
-				count = countOf(old)
+				count = old.DeclaredCount()
 			}
 		}
 		if kept == nil {

@@ -166,7 +166,7 @@ func clearServerSet(job *berthv1.Job) {
 		m.Clear(field)
 	}
 	for _, g := range job.GetGroups() {
-		g.StandbyCount = nil
+		g.StandbyCount, g.TimeShare = nil, nil
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
 )
@@ -58,7 +59,7 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 	groups := make([]*berthv1.GroupSummary, 0, len(job.GetGroups()))
 	byName := make(map[string]*berthv1.GroupSummary, len(job.GetGroups()))
 	for _, g := range job.GetGroups() {
-		sum := &berthv1.GroupSummary{Group: g.GetName(), Wanted: countOf(g), WantedStandby: job.StandbyOf(g)}
+		sum := &berthv1.GroupSummary{Group: g.GetName(), Wanted: uint32(scheduler.GroupCount(g)), WantedStandby: job.StandbyOf(g)}
 		groups = append(groups, sum)
 		byName[g.GetName()] = sum
 	}
@@ -82,14 +83,6 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 	}
 	countQueued(view, job, byName)
 	return groups
-}
-
-// countOf returns a group's desired count, which defaults to 1.
-func countOf(g *berthv1.Group) uint32 {
-	if g.Count == nil {
-		return 1
-	}
-	return g.GetCount()
 }
 
 // countAlloc adds an allocation to its group's counts. A stopping allocation counts by its current

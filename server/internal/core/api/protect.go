@@ -19,9 +19,9 @@ func checkProtected(job, stored *berthv1.Job) error {
 		switch {
 		case g == nil:
 			return refuse("job.groups", "job %q is protected: its group %q cannot be removed", job.GetName(), old.GetName())
-		case countOf(g) < countOf(old):
+		case g.DeclaredCount() < old.DeclaredCount():
 			return refuse("job.groups["+g.GetName()+"].count", "job %q is protected: group %q has %d instances, and cannot be scaled down to %d",
-				job.GetName(), g.GetName(), countOf(old), countOf(g))
+				job.GetName(), g.GetName(), old.DeclaredCount(), g.DeclaredCount())
 		}
 	}
 	return nil

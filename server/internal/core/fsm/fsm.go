@@ -229,6 +229,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.changeJobIdle(f.JobIdleChanged)
 	case *berthv1.LogEntry_GroupScaled:
 		return a.scaleGroup(f.GroupScaled)
+	case *berthv1.LogEntry_TimeShareChanged:
+		return a.changeTimeShare(f.TimeShareChanged)
 	case *berthv1.LogEntry_AllocsReported:
 		return a.applyReports(f.AllocsReported)
 	case *berthv1.LogEntry_Plan:

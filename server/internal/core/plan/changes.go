@@ -33,7 +33,7 @@ func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
 		l.recovery.attribute(suspect{job: j}, func() {
 			j.bounded, j.standby = slices.ContainsFunc(spec.GetGroups(), bounded), hasStandby(spec)
 			j.refills = slices.ContainsFunc(spec.GetGroups(), func(g *berthv1.Group) bool { return g.GetMaxParallel() > 0 })
-			j.placementGroups = scheduler.Companies(spec)
+			j.placementGroups, j.sharesWith = scheduler.Companies(spec), timeShareJobs(spec)
 			l.fleet.Join(spec)
 			l.demand.record(j, spec)
 		})
@@ -282,6 +282,7 @@ func (l *Loop) applyAllocChange(before, after *state.AllocRow, now time.Time) {
 		l.markQuotaFreed(row.Namespace())
 		l.head.noteChange(now)
 	}
+	l.wakeTimeShares(j, before, after, now)
 	if j.endless {
 		delete(l.quotas.permanent, j.key.namespace)
 	}
@@ -377,6 +378,9 @@ func (l *Loop) applyJobChange(before, after *berthv1.Job, now time.Time) {
 		l.markEvictable(j)
 	}
 	scaled := before.GetSpecRevision() == after.GetSpecRevision() && !before.SameCounts(after)
+	if scaled && !slices.Equal(timeShareJobs(before), j.sharesWith) {
+		l.occupancy.invalidateAll() // the priority of its standby instances has changed
+	}
 	if scaled {
 		l.markEvictable(j) // its disruption budget may have grown
 	}

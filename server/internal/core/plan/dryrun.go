@@ -113,7 +113,9 @@ func simulate(view *state.View, spec *berthv1.Job, now time.Time, complete func(
 			}
 			d.binder.bindSet(set)
 		}
-		d.place([]*askSet{set}, set.group.Gang)
+		if d.placeShared(view, set); set.remaining > 0 {
+			d.place([]*askSet{set}, set.group.Gang)
+		}
 	}
 	return result.Groups, nil
 }

@@ -40,6 +40,8 @@ type work struct {
 	rivals queuepolicy.Rivals
 	// outOfTurn is set if the job's asks must join the queue before they are placed.
 	outOfTurn bool
+	// settled is set once settleTimeShares has run.
+	settled bool
 }
 
 // drop abandons the remaining work, because its inputs have changed.
@@ -158,8 +160,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 			}
 			w.asks = w.asks[1:]
 		default:
-			n += l.placeSome(j, b, set, l.placementLimit(j, slice-n))
-			if set.remaining == 0 {
+			if n += l.placeNext(j, b, set, l.placementLimit(j, slice-n)); set.remaining == 0 {
 				w.asks = w.asks[1:]
 			}
 		}

@@ -35,6 +35,8 @@ type job struct {
 	bounded bool      // a group has a disruption budget
 	standby bool      // a group has standby instances
 	refills bool      // a group has max_parallel
+	// sharesWith lists the jobs of the time shares that the job takes part in. See time_share.go.
+	sharesWith []string
 	// placementGroups are the placement groups that the job belongs to.
 	placementGroups []string
 	explained       time.Time // time of the last explanation

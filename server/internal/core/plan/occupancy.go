@@ -130,6 +130,7 @@ func (c *occupancy) holderIn(job *berthv1.Job, a *berthv1.Alloc) scheduler.Holde
 	h.Gang, h.GangSize = gangOf(job, g)
 	h.Endless, h.Deadline = endless(job) && !h.Ending, reconcile.Deadline(job, a)
 	h.Bounded = bounded(g) && !h.Standby
+	h.InGroup(g, job.GetPriority())
 	h.Fixed = a.Stopped() || h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
 	return h
 }

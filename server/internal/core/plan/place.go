@@ -11,6 +11,14 @@ import (
 	"github.com/berthd/berth/server/internal/core/rows"
 )
 
+// placeNext places up to limit instances, next to the other side if they take part in a time share.
+func (l *Loop) placeNext(j *job, b *batch, set *askSet, limit int) int {
+	if n := l.placeShared(j, b, set, limit); n > 0 {
+		return n
+	}
+	return l.placeSome(j, b, set, limit)
+}
+
 // placeSome places up to limit instances. If one does not fit, the rest are blocked too.
 func (l *Loop) placeSome(j *job, b *batch, set *askSet, limit int) int {
 	name, byNode := set.name(), set.asks[0].Node != ""

@@ -16,6 +16,8 @@ import (
 type resize struct {
 	entry *entry
 	to    *berthv1.Assignment
+	// version is the job version that the grant is for.
+	version uint64
 }
 
 // resized returns a copy of an allocation with the new grant, or a itself if s is nil.
@@ -32,6 +34,7 @@ func (s *resize) resized(a *berthv1.Alloc) *berthv1.Alloc {
 // replacement after the job's other asks, or before them if they are being woken.
 func (l *Loop) resize(j *job, b *batch, set *askSet, limit int) int {
 	n, rest := min(len(set.asks), limit), []reconcile.Ask(nil)
+	l.borrow(j, b, set, n)
 	for _, ask := range set.asks[:n] {
 		current := l.view.Alloc(ask.Previous.GetId())
 		if current == nil || !current.Wanted() || current.Terminal() {
@@ -90,7 +93,7 @@ func (l *Loop) resizeGrant(j *job, set *askSet, a *berthv1.Alloc) (to *berthv1.A
 func (l *Loop) proposeGrant(j *job, b *batch, a *berthv1.Alloc, change *berthv1.AllocChange) *entry {
 	e := b.addChange(j, change)
 	if change.Assignment != nil {
-		l.resizing[a.GetId()] = &resize{e, change.Assignment}
+		l.resizing[a.GetId()] = &resize{e, change.Assignment, change.GetJobVersion()}
 		l.occupancy.invalidate(a.GetNodeId())
 	}
 	return e

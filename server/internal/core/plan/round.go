@@ -137,7 +137,8 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	case len(w.changes)+len(w.asks) > 0:
 		l.push(j) // continue after the other ready jobs
 		return n
-	case w.multiEntry && (j.inFlight > 0 || b.has(j)):
+	}
+	if l.settleTimeShares(j, b); w.multiEntry && (j.inFlight > 0 || b.has(j)) {
 		return n // resumed when all its entries have completed
 	}
 	if !l.offers.update(j, b) {

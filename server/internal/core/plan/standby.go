@@ -18,6 +18,12 @@ func (l *Loop) reduce(j *job, b *batch, id string) {
 		return
 	}
 	change := &berthv1.AllocChange{AllocId: id, Standby: new(true)}
+	if g := j.work.spec.GroupNamed(a.GetGroup()); g.Resting() && g.SharesTime(a.GetIndex()) {
+		if !a.GetStandby() {
+			b.addChange(j, change) // settleTimeShares reduces the grant
+		}
+		return
+	}
 	group := l.view.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion()).GroupNamed(a.GetGroup())
 	to, err := l.fleet.Reduce(group, a)
 	switch {
@@ -89,6 +95,9 @@ func takeOutWaking(t *scheduler.Trial, sets []*askSet) {
 // fitsInPlace returns a function that reports whether an ask's predecessor can be resized.
 func fitsInPlace(fleet *scheduler.Fleet, j *job, spec *berthv1.Job) func(*reconcile.Ask) bool {
 	return func(ask *reconcile.Ask) bool {
+		if spec.GroupNamed(ask.Group.GetName()).SharesTime(ask.Index) {
+			return true // the resting side holds the capacity
+		}
 		g, err := compiler(j, spec)(ask)
 		return err == nil && fleet.CanResize(g, ask.Previous)
 	}

@@ -74,7 +74,7 @@ type Store struct {
 	calls    map[edge]*calls
 	offers   map[string]offer  // by node ID
 	memory   map[string]memory // by node ID
-	onDemand func(Service)
+	onDemand []*func(Service)  // replaced on each change
 }
 
 // New returns an empty store.
@@ -142,11 +142,11 @@ func (s *Store) Record(view *state.View, now time.Time, reports ...*berthv1.Usag
 		s.recordDenied(view, r, now)
 		demand = append(demand, s.recordTraffic(view, r, now)...)
 	}
-	notify := s.onDemand
+	watchers := s.onDemand
 	s.mu.Unlock()
 	for _, key := range demand {
-		if notify != nil {
-			notify(key)
+		for _, notify := range watchers {
+			(*notify)(key)
 		}
 	}
 }

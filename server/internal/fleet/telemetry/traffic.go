@@ -142,14 +142,13 @@ func (s *Store) TrafficSince(key Service, since, now time.Time) (t Traffic, know
 }
 
 // WatchDemand calls notify, until ctx is cancelled, for each service that has an urgent report, held
-// requests, or its first request after a pause. notify must not block. There is one watcher at a time.
+// requests, or its first request after a pause. notify must not block.
 func (s *Store) WatchDemand(ctx context.Context, notify func(Service)) {
-	set := func(f func(Service)) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.onDemand = f
-	}
-	set(notify)
+	s.mu.Lock()
+	s.onDemand = append(slices.Clip(s.onDemand), &notify)
+	s.mu.Unlock()
 	<-ctx.Done()
-	set(nil)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onDemand = slices.DeleteFunc(slices.Clone(s.onDemand), func(f *func(Service)) bool { return f == &notify })
 }

@@ -121,9 +121,14 @@ func addAllGroups(view *state.View, add func(telemetry.Group)) {
 // addChangedGroups omits removed groups, which their own timers reconcile.
 func addChangedGroups(c *state.Change, add func(telemetry.Group)) {
 	before, _ := c.Before().(*berthv1.Job)
-	if after, _ := c.Item().(*berthv1.Job); before.GetSpecRevision() != after.GetSpecRevision() {
+	if after, _ := c.Item().(*berthv1.Job); before.GetSpecRevision() != after.GetSpecRevision() || resting(before) != resting(after) {
 		addGroups(after, add)
 	}
+}
+
+// resting returns the index of a job's first resting group, or -1.
+func resting(job *berthv1.Job) int {
+	return slices.IndexFunc(job.GetGroups(), (*berthv1.Group).Resting)
 }
 
 // watchDemand adds the groups of a service that needs an instance now.
@@ -137,10 +142,11 @@ func (a *Autoscaler) watchDemand(ctx context.Context, add func(telemetry.Group))
 	})
 }
 
-// autoscaledGroup returns a nil group unless it is autoscaled and its job is not stopped.
+// autoscaledGroup returns a nil group unless it is autoscaled and its job is not stopped. A group that rests in a time
+// share keeps its count for its next turn.
 func autoscaledGroup(view *state.View, key telemetry.Group) (*berthv1.Job, *berthv1.Group) {
 	job := view.Job(key.Namespace, key.Job)
-	if g := job.GroupNamed(key.Name); g.Autoscaled() && !job.GetStopped() {
+	if g := job.GroupNamed(key.Name); g.Autoscaled() && !job.GetStopped() && !g.Resting() {
 		return job, g
 	}
 	return job, nil

@@ -56,3 +56,33 @@ func (c *Calendar) At(now time.Time) (b Bounds) {
 	b.Schedule = active.GetName()
 	return b
 }
+
+// maxBoundaries limits the starts and ends of periods that NextChange examines.
+const maxBoundaries = 64
+
+// NextChange returns when a schedule with another name, or none, next applies. It returns the zero time if that never
+// happens, and an earlier time without a change if many periods begin or end first.
+func (c *Calendar) NextChange(now time.Time) time.Time {
+	current := c.At(now).Schedule
+	for range maxBoundaries {
+		if now = c.nextBoundary(now); now.IsZero() || c.At(now).Schedule != current {
+			break
+		}
+	}
+	return now
+}
+
+// nextBoundary returns the first time after now at which a period begins or ends, or the zero time.
+func (c *Calendar) nextBoundary(now time.Time) (first time.Time) {
+	for i, schedule := range c.scaling.GetSchedules() {
+		if c.starts[i] == nil {
+			continue
+		}
+		for _, offset := range []time.Duration{0, schedule.GetDuration().AsDuration()} {
+			if start := c.starts[i].Next(now.Add(-offset)); !start.IsZero() && (first.IsZero() || start.Add(offset).Before(first)) {
+				first = start.Add(offset)
+			}
+		}
+	}
+	return first
+}

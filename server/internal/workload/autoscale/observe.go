@@ -19,7 +19,7 @@ func (a *Autoscaler) observe(view *state.View, job *berthv1.Job, g *berthv1.Grou
 	s := g.GetScaling()
 	var requests traffic
 	if s.FollowsTraffic() || o.bounds.Min == 0 {
-		requests = a.traffic(view, job, g, now)
+		requests = a.traffic(view, job, g, now, s.FollowsTraffic())
 	}
 	o.activity = activity{observable: requests.routed && !requests.peered, known: !requests.routed || requests.missing == "", last: requests.lastRequest}
 	running := sync.OnceValue(func() []instance { return a.runningInstances(view, job, g, now) })

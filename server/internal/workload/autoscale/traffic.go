@@ -65,7 +65,32 @@ func serviceNames(g *berthv1.Group) (names []string) {
 	return slices.Compact(names)
 }
 
-func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Group, now time.Time) (t traffic) {
+// Demand summarizes the requests to groups through load balancers and the mesh.
+type Demand struct {
+	// Routed is set if such requests can arrive, and Unknown if some of them may be unreported.
+	Routed, Unknown bool
+	// Last is the time of the latest request, or zero.
+	Last     time.Time
+	InFlight float64
+}
+
+// Plus returns the demand for the groups of both operands.
+func (d Demand) Plus(o Demand) Demand {
+	return Demand{d.Routed || o.Routed, d.Unknown || o.Unknown, times.Later(d.Last, o.Last), d.InFlight + o.InFlight}
+}
+
+// Demand returns the demand for any group, whether or not it is autoscaled.
+func (a *Autoscaler) Demand(view *state.View, job *berthv1.Job, g *berthv1.Group, now time.Time) Demand {
+	t := a.traffic(view, job, g, now, true)
+	d := Demand{Routed: t.routed, Unknown: t.routed && t.missing != "", Last: t.lastRequest}
+	if t.concurrency != nil {
+		d.InFlight = *t.concurrency
+	}
+	return d
+}
+
+// traffic measures a group's services. Those that only the mesh routes to count if mesh is set.
+func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Group, now time.Time, mesh bool) (t traffic) {
 	for _, name := range serviceNames(g) {
 		key, routed := telemetry.Service{Namespace: job.GetNamespace(), Name: name}, false
 		load := a.cfg.Telemetry.Load(key, now)
@@ -78,7 +103,7 @@ func (a *Autoscaler) traffic(view *state.View, job *berthv1.Job, g *berthv1.Grou
 			}
 		}
 		// Without a target for it, the mesh alone does not let a group scale to zero: it may have other clients.
-		meshOnly := !routed && g.GetScaling().FollowsTraffic() && (len(load.Replicas) > 0 || slices.Contains(job.MeshServices(g), name))
+		meshOnly := !routed && mesh && (len(load.Replicas) > 0 || slices.Contains(job.MeshServices(g), name))
 		if !routed && !meshOnly {
 			continue
 		}

@@ -94,6 +94,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterRegistryServiceHandler,
 		berthv1.RegisterImageUseServiceHandler,
 		berthv1.RegisterSlurmServiceHandler,
+		berthv1.RegisterTimeShareServiceHandler,
 		berthv1.RegisterPackServiceHandler,
 		berthv1.RegisterCatalogueServiceHandler,
 		berthv1.RegisterProjectServiceHandler,

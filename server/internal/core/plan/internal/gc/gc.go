@@ -8,7 +8,6 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/lineage"
 )
@@ -157,7 +156,7 @@ func (f *finder) collectJob(j *berthv1.Job) {
 // holdsPower reports whether an allocation is the latest record of an instance's power state.
 func (f *finder) holdsPower(j *berthv1.Job, a *berthv1.Alloc) bool {
 	g := j.GroupNamed(a.GetGroup())
-	if a.GetPower() == nil || g == nil || int(a.GetIndex()) >= scheduler.GroupCount(g) {
+	if a.GetPower() == nil || g == nil || a.GetIndex() >= g.DeclaredCount() {
 		return false
 	}
 	for r := range f.view.AllocRowsByJob(j.GetNamespace(), j.GetName()) {

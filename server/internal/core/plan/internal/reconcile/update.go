@@ -174,7 +174,7 @@ func runtimeFields(g *berthv1.Group) *berthv1.Group {
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
 	c.Backup, c.StandbyCount, c.Power, c.EnforceDisk, c.EnforceEgress = nil, nil, nil, false, false
 	c.Ephemeral, c.GangRestart, c.Checkpoint, c.MaxParallel = false, false, nil, 0
-	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
+	c.Update, c.Scaling, c.Stateful, c.Services, c.TimeShare = nil, nil, nil, nil, nil
 	for _, v := range c.GetVolumes() {
 		if spec := v.GetPerInstance(); spec != nil {
 			spec.Pool = "" // it applies only to new volumes
