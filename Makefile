@@ -362,7 +362,7 @@ bench: build needs ceph python $(RELEASED)/.build/berth ## Run the benchmarks an
 ##### Lint and generate
 
 SCRIPTS = hack/need-version hack/stages hack/dist hack/sign examples/networks/ovs-switch-hook.sh $(wildcard packaging/scripts/*.sh e2e/testdata/systemd/*.sh e2e/testdata/package/*.sh) \
-	hack/bench-dns hack/bench-first-packet hack/bench-idle hack/bench-standby hack/bench-clone hack/bench-ceph hack/bench-vm hack/bench-tenant-start hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
+	hack/bench-dns hack/bench-first-packet hack/bench-idle hack/bench-standby hack/bench-time-share hack/bench-clone hack/bench-ceph hack/bench-vm hack/bench-tenant-start hack/bench-best-effort e2e/testdata/tenant/vm.sh hack/compat hack/unpack hack/qemu-igb hack/runsc hack/released e2e/demo/workloads.sh e2e/demo/metal.sh e2e/demo/cloud.sh e2e/cloudlab/cloudlab e2e/demo/storage.sh $(wildcard e2e/cloudlab/*.sh e2e/testdata/cloud/*.sh e2e/testdata/storage/*.sh) \
 	e2e/cloudlab/packtest e2e/demo/postgresql.sh hack/bench-postgresql $(wildcard e2e/testdata/packs/*.sh internal/packs/pack/catalogue/*/files/*.sh internal/packs/pack/library/*/*.sh) \
 	e2e/testdata/container/journey.sh \
 	hack/bench-bulk hack/bench-streams hack/bench-import examples/import/make-ova.sh \
