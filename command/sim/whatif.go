@@ -77,7 +77,7 @@ func (w *WhatIf) Run(ctx context.Context, out Output, view *inspect.View, raft *
 	a.nodes = slices.DeleteFunc(slices.Clone(sim.Placement().Nodes()), func(n *berthv1.Node) bool { return slices.Contains(a.change.Remove, n.GetId()) })
 	a.allocs = sim.Placement().Allocs()
 	a.after = loadOf(a.nodes, a.allocs)
-	a.group(sim.Unowned(a.outcome.Casualties))
+	a.group(a.outcome.Casualties)
 	if w.SVG != "" {
 		err = w.writeSVG(out, a)
 	}

@@ -212,3 +212,18 @@ func TestChecksFollowChangesAtALimitedPace(t *testing.T) {
 		}
 	})
 }
+
+func TestASourceReportsOnlyItsInstancesOnTheLostHost(t *testing.T) {
+	c, replica, urgent := newCluster(t, 2), jobOf("shop", "replica", 4), jobOf("shop", "urgent", 4)
+	replica.Owner, urgent.Priority = "proxy/front", 90
+	c.run(replica, "h1")
+	c.run(urgent, "h2")
+	source := feature.LossSource{Owners: []string{"proxy"}, Prepare: func(*state.View) func(*feature.Loss) { return func(*feature.Loss) {} }}
+	sim := NewSimulation(c.View(), time.Now(), voters("s1"), []feature.LossSource{source})
+	if f := failureOf(t, sim, "h1"); f.GetVerdict() != failure.Survives {
+		t.Errorf("the replica's host: %v", f)
+	}
+	if f := failureOf(t, sim, "h2"); f.Shortage() != 1 || f.GetImpacts()[0].GetSummary() != "proxy shop/front cannot restart" {
+		t.Errorf("the host whose work preempts the replica: %v", f)
+	}
+}

@@ -61,7 +61,7 @@ func (s *Simulation) combine(d Domain, outcome *simulator.Outcome) *Failure {
 	} else if len(d.Nodes) > 0 {
 		f.NodeId, f.NodePool, f.Rack = d.Nodes[0].GetId(), d.Nodes[0].GetPool(), d.Nodes[0].Rack()
 	}
-	casualties := s.Unowned(outcome.Casualties)
+	casualties := s.unreported(d, outcome.Casualties)
 	f.Impacts = slices.Concat(s.infrastructure(d, fates(outcome)), Describe(s.view, casualties, "restart"))
 	sortImpacts(f.Impacts)
 	f.Verdict = failure.Worst(f.GetImpacts())
@@ -79,11 +79,11 @@ func (s *Simulation) combine(d Domain, outcome *simulator.Outcome) *Failure {
 	return f
 }
 
-// Unowned returns the casualties that no feature reports as part of a resource.
-func (s *Simulation) Unowned(casualties []simulator.Casualty) []simulator.Casualty {
+// unreported returns the casualties that no feature reports as part of the loss of a domain.
+func (s *Simulation) unreported(d Domain, casualties []simulator.Casualty) []simulator.Casualty {
 	return slices.DeleteFunc(slices.Clone(casualties), func(c simulator.Casualty) bool {
 		kind, _ := subjectOf(s.view, c.Alloc)
-		return slices.Contains(s.owners, kind)
+		return slices.Contains(s.owners, kind) && slices.ContainsFunc(d.Nodes, func(n *berthv1.Node) bool { return n.GetId() == c.Alloc.GetNodeId() })
 	})
 }
 

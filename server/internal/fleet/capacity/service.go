@@ -145,7 +145,7 @@ func (s *Service) refresh(ctx context.Context) bool {
 	if current(latest) {
 		return true
 	}
-	done := s.start(raft, latest == nil || s.restLeft() <= 0)
+	done := s.start(raft, s.restLeft() <= 0)
 	if done == nil {
 		return false
 	}
@@ -157,11 +157,12 @@ func (s *Service) refresh(ctx context.Context) bool {
 	return current(latest)
 }
 
-// start returns the channel of the check in progress, or nil. If allowed, it first starts one.
-func (s *Service) start(raft *berthv1.GetRaftResponse, allowed bool) <-chan struct{} {
+// start returns the channel of the check in progress, or nil. It first starts one if the service has rested, or for
+// the first result of a term.
+func (s *Service) start(raft *berthv1.GetRaftResponse, rested bool) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.running && allowed {
+	if !s.running && (rested || s.latest == nil && s.err == nil) {
 		s.running = s.h.Go(func() { s.check(raft) }) // other callers wait for it too
 	}
 	if !s.running {

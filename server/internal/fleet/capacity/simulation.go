@@ -80,7 +80,8 @@ func (s *Simulation) Apply(ctx context.Context, h plan.Hypothesis) (*simulator.O
 	return s.placement().Apply(ctx, h)
 }
 
-// Preview is like Apply, and also returns the impacts of removing the hosts, other than those on instances.
+// Preview is like Apply, and also returns the other impacts of removing the hosts. The outcome omits the casualties
+// that those cover.
 func (s *Simulation) Preview(ctx context.Context, h plan.Hypothesis) (*simulator.Outcome, []*berthv1.FailureImpact, error) {
 	outcome, err := s.placement().Apply(ctx, h)
 	if err != nil {
@@ -89,6 +90,7 @@ func (s *Simulation) Preview(ctx context.Context, h plan.Hypothesis) (*simulator
 	d := s.domainOf(h.Remove)
 	d.planned = true
 	impacts := s.infrastructure(d, fates(outcome))
+	outcome.Casualties = s.unreported(d, outcome.Casualties)
 	s.SetStopped(h.Remove...)
 	return outcome, impacts, nil
 }
