@@ -82,7 +82,7 @@ var examples = map[string][]string{
 	"network capture": {"berth network capture -duration 30s 3f0c2d11 web.pcap", "berth network capture -network back 3f0c2d11 | tcpdump -n -r - port 5432"},
 
 	"node list":             {`berth node list -filter 'status == "down"'`},
-	"node drain":            {"berth node drain -deadline 30m -reason 'kernel update' n1", "berth node drain -disable n1"},
+	"node drain":            {"berth node drain -deadline 30m -reason 'kernel update' n1", "berth node drain -dry-run n1", "berth node drain -disable n1"},
 	"incident close":        {"berth incident close -note 'replaced the disk' 41"},
 	"node maintain start":   {"berth node maintain start -job patch -reboot -pool web october", "berth node maintain start -reboot -max-nodes 4 -constraint 'kernel.version != 6.12.9' kernel"},
 	"node maintain skip":    {"berth node maintain skip october n7"},

@@ -22,7 +22,7 @@ type drainFlags struct {
 	deadline                        time.Duration
 	noDeadline, force, ignoreSystem bool
 	reason                          string
-	detach, monitor                 bool
+	detach, monitor, dryRun         bool
 }
 
 func (a *app) nodeDrain() *cobra.Command {
@@ -33,6 +33,7 @@ func (a *app) nodeDrain() *cobra.Command {
 			"replacement is placed, so the drain waits if no other node has capacity. Batch jobs run to completion, and system jobs stop last. At the deadline, all remaining allocations "+
 			"are stopped. The node stays ineligible until you run `berth node drain -disable` or `berth node eligibility -enable`. "+
 			"If the host runs Berth's Ceph, the command also waits until Ceph can spare it, and fails at the deadline.\n\n"+
+			"The command first warns about work that cannot move, and if the other hosts would no longer survive the loss of one of them. "+
 			"A VM migrates live, and is replaced like a service after three failed attempts. A stopped VM moves and stays stopped. "+
 			"A gang's instances move together. The drain is complete once persistent disks, and volumes with the setting follow, have moved.\n\n"+
 			"Exit codes: 0 if the node is empty, 1 on error, 2 if some replacements are not placed yet, 130 if interrupted (the drain continues).",
@@ -53,6 +54,7 @@ func (a *app) nodeDrain() *cobra.Command {
 	flags.StringVar(&f.reason, "reason", "", "`text` that records why the node is drained")
 	flags.BoolVar(&f.detach, "detach", false, "do not wait until the node is empty")
 	flags.BoolVar(&f.monitor, "monitor", false, "watch a drain in progress without changing it")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "only show what could not move, and whether the failure margin would remain")
 	a.WithYes(cmd)
 	a.WithOutput(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes
@@ -77,6 +79,8 @@ func (f *drainFlags) conflict(cmd *cobra.Command) string {
 		return "-deadline, -no-deadline, -force, -ignore-system and -reason apply only when starting a drain"
 	case f.keepIneligible && !f.disable:
 		return "-keep-ineligible requires -disable"
+	case f.dryRun && (f.disable || f.monitor):
+		return "-dry-run applies only when starting a drain"
 	case f.monitor && f.detach:
 		return "-monitor and -detach are mutually exclusive"
 	case f.deadline < 0:
@@ -101,6 +105,12 @@ func (a *app) drain(ctx context.Context, c *client.Client, name string, f *drain
 	n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: name})
 	if err != nil {
 		return err
+	}
+	if f.dryRun {
+		return a.planDrain(ctx, c, n)
+	}
+	if !f.disable && !f.monitor {
+		a.warnOfDrain(ctx, c, n)
 	}
 	if err := a.ConfirmIf(f.force, "Stop all allocations on node %s (%s) now?", cli.NodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 		return err

@@ -88,6 +88,7 @@ func New(h *feature.Host, c Config) *Set {
 	hostStorage := ceph.New(h)
 	s.Fleet.StorageRisk, s.Fleet.Checks.Volumes = hostStorage.StopRisk, s.Storage.Volumes
 	s.Fleet.Capacity.Sources, s.Fleet.Capacity.Sample = Losses, vm.Sample
+	s.Fleet.Margin.Pending = vm.Pending
 	settings := vm.Settings{Host: h}
 	s.Storage.Settings, s.Storage.Volumes.Redefine = settings, settings.Redefine
 	s.Storage.RecoverVM = vm.Bin{Host: h}.Recover

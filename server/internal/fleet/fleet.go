@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/clustercheck"
 	"github.com/berthd/berth/server/internal/fleet/conditions"
 	"github.com/berthd/berth/server/internal/fleet/maintenance"
+	"github.com/berthd/berth/server/internal/fleet/margin"
 	"github.com/berthd/berth/server/internal/fleet/nodeops"
 	"github.com/berthd/berth/server/internal/fleet/nodepool"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
@@ -34,6 +35,8 @@ type Service struct {
 	Rebalancer  *rebalancer.Controller
 	// Capacity needs its Sources and Sample before the loops run.
 	Capacity *capacity.Service
+	// Margin needs its Pending before the first call is served.
+	Margin *margin.Guard
 	// Checks needs its Volumes before the loops run.
 	Checks    *clustercheck.Controller
 	plan      func() rebalancer.Loop
@@ -45,11 +48,12 @@ type Service struct {
 // New returns the feature, and starts nothing. plan returns the plan loop of the leader's current term.
 func New(h *feature.Host, machines *metal.Controller, plan func() rebalancer.Loop) *Service {
 	a := &Service{Host: h, plan: plan, Checks: &clustercheck.Controller{Host: h}, Capacity: capacity.New(h)}
+	a.Margin = &margin.Guard{Store: h.Store, Measured: h.Telemetry}
 	a.Ops = nodeops.Ops{Store: h.Store, Propose: h.Proposer, Send: a.sendHostAction}
 	a.Rebalancer, a.incidents = rebalancer.New(a.Ops, h.Log), &remediation.Records{Ops: a.Ops}
 	a.repairs = &remediation.Controller{Records: a.incidents, Machines: machines, Decrypt: h.Keyring.Decrypt, Raft: h.Core.RaftStatus, Check: a.Checks.Require, Log: h.Log}
-	a.repairs.StorageRisk = func(ctx context.Context, n *berthv1.Node) string { return a.StorageRisk(ctx, n) }
 	a.relief = &relief.Controller{Memory: h.Telemetry.Memory}
+	a.repairs.HostRisk = a.hostRisk
 	return a
 }
 
@@ -63,10 +67,11 @@ func (a *Service) Feature() feature.Feature {
 			berthv1.RegisterIncidentServiceServer(r, incidentService{a: a})
 			berthv1.RegisterCapacityServiceServer(r, a.Capacity)
 		},
+		Admission: []feature.Step{{Phase: feature.Finish, On: margin.Operations, Run: a.Margin.Admit}},
 		Loops: map[string]func(context.Context){
 			"maintenance": func(ctx context.Context) {
 				maintenance.Run(ctx, maintenance.Config{
-					Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, Check: a.Checks.Require, StorageRisk: a.StorageRisk,
+					Leader: a.Leader(), Ops: a.Ops, Raft: a.Core.RaftStatus, Admit: a.admitMaintenanceJob, Check: a.Checks.Require, HostRisk: a.hostRisk,
 				})
 			},
 			"capacity":        a.Capacity.Run,

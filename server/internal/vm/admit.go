@@ -47,7 +47,8 @@ func (s *service) admit(ctx context.Context, w *feature.Write) error {
 	if err := cmp.Or(checkAttached(w, d), checkMounts(w, d), checkQuota(w, d, used)); err != nil {
 		return err
 	}
-	if err := s.checkVolumes(ctx, w, d, pending); err != nil {
+	missing, err := s.checkVolumes(ctx, w, d, pending)
+	if err != nil {
 		return err
 	}
 	// It is no error, because another change in the same files may release the address.
@@ -61,7 +62,7 @@ func (s *service) admit(ctx context.Context, w *feature.Write) error {
 		before.Power = d.spec.GetPower()
 	}
 	if len(w.Planned) == 0 && !proto.Equal(before, d.spec) {
-		if err := s.checkDependencies(ctx, w, d, job); err != nil {
+		if err := s.checkDependencies(ctx, w, d, job, missing); err != nil {
 			return err
 		}
 	}
@@ -121,8 +122,8 @@ func errJobName(job *berthv1.Job) error {
 	return problem.New(problem.Conflict, "name", "a job is named %q", job.GetName()).WithRemedy("choose another name, or purge the job")
 }
 
-// checkDependencies runs the checks that need every resource that the VM refers to.
-func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d definition, job *berthv1.Job) error {
+// checkDependencies runs the checks that need every resource that the VM refers to. missing has the VM's new volumes.
+func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d definition, job *berthv1.Job, missing []*berthv1.Volume) error {
 	if policy := d.spec.GetBackup(); !slices.Equal(storagekind.TargetRefs(policy), storagekind.TargetRefs(load(w.Stored).spec.GetBackup())) && storagekind.TargetRefs(policy) != nil {
 		if err := s.CheckBackupTarget(d.r.GetNamespace(), policy.GetTarget()); err != nil {
 			return atField("backup.target", err)
@@ -135,6 +136,10 @@ func (s *service) checkDependencies(ctx context.Context, w *feature.Write, d def
 	}
 	// The job passes the same admission as one that the caller submits.
 	submission := &feature.Submission{Op: feature.OpSubmit, Owner: d.r.AsOwner(), DryRun: w.DryRun, View: w.View, Job: job, Sent: d.job(), Reviewed: d.withImages(job)}
+	submission.Volumes, submission.Restores = asReady(missing), w.Stored == nil && d.restores()
+	if w.Stored != nil && submission.Stored() == nil {
+		submission.Unwritten = jobspec.Canonicalize(load(w.Stored).job())
+	}
 	err := s.Core.Admit(ctx, submission)
 	w.Warnings = append(w.Warnings, submission.Warnings...)
 	return inSpec(err)
@@ -241,10 +246,11 @@ func errOwned(field string, v *berthv1.Volume) error {
 	return problem.New(problem.Conflict, field, "volume %s is a disk of vm %q", v.GetName(), v.GetState().GetVm()).WithRemedy("use a clone of it")
 }
 
-// checkVolumes refuses disks that their pools or the quota cannot hold, together with those of the pending VMs.
-func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definition, pending []string) error {
+// checkVolumes refuses disks that their pools or the quota cannot hold, together with those of the pending VMs. It returns
+// the volumes to create.
+func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definition, pending []string) ([]*berthv1.Volume, error) {
 	if slices.EqualFunc(d.resolved.GetDisks(), load(w.Stored).resolved.GetDisks(), func(a, b *berthv1.VMOwnedDisk) bool { return proto.Equal(a, b) }) {
-		return nil // a disk that is stuck must not prevent other changes
+		return nil, nil // a disk that is stuck must not prevent other changes
 	}
 	all := &withVolumes{View: w.View}
 	all.returning, _ = ctx.Value(returningKey{}).([]string)
@@ -253,7 +259,7 @@ func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definiti
 			_, _ = load(r).planVolumes(all) // the controller has yet to create them, and reports their errors
 		}
 	}
-	_, err := d.planVolumes(all)
+	missing, err := d.planVolumes(all)
 	for _, disk := range d.resolved.GetDisks() {
 		v := d.volume(w.View, disk.GetName())
 		if pool := disk.GetVolume().GetPool(); err == nil && v != nil && v.GetSpec().GetPool() != pool {
@@ -263,9 +269,9 @@ func (s *service) checkVolumes(ctx context.Context, w *feature.Write, d definiti
 	}
 	if mayFollow(w) && problem.Is(err, problem.NotFound) {
 		w.Warn("%s; create it before the VM", problem.From(err).Reason)
-		return nil
+		return nil, nil
 	}
-	return err
+	return missing, err
 }
 
 // effects reports whether a version of a job restarts the running VMs of a group, and describes how.

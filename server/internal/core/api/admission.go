@@ -37,6 +37,7 @@ func coreAdmission() []feature.Step {
 
 // admit leaves in s.Job the job as the cluster would store it.
 func (a *API) admit(ctx context.Context, s *feature.Submission) error {
+	s.Rehearsal = a.rehearsal
 	retry := *s
 	err := a.runAdmission(ctx, s)
 	if err == nil || s.Op == feature.OpInject {

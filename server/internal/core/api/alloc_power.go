@@ -41,6 +41,11 @@ func (s allocService) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocReque
 	if power == nil {
 		return a, nil
 	}
+	if q.GetAction() == berthv1.PowerStart {
+		if err := s.a.features.Fleet.Margin.AdmitStart(ctx, a); err != nil {
+			return nil, err
+		}
+	}
 	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{{AllocId: a.GetId(), Power: power}}}}
 	})

@@ -9,6 +9,8 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/fleet/margin"
+	"github.com/berthd/berth/server/internal/security/acl"
 )
 
 // DrainNode starts, updates or cancels a drain. The plan loop moves the allocations.
@@ -31,6 +33,18 @@ func (s nodeService) DrainNode(ctx context.Context, q *berthv1.DrainNodeRequest)
 		return nil, err
 	}
 	return rpc.Nodes.Find(s.a.store.View(), node.GetId())
+}
+
+// PlanDrain predicts the harm of a drain.
+func (s nodeService) PlanDrain(ctx context.Context, q *berthv1.PlanDrainRequest) (*berthv1.PlanDrainResponse, error) {
+	view := s.a.store.View()
+	node, err := rpc.FindNode(view, q.GetNodeId())
+	if err != nil {
+		return nil, err
+	}
+	mayRead := func(namespace string) bool { return rpc.PermissionsOf(ctx).Allows(acl.Read, namespace) }
+	warnings, err := margin.DrainWarnings(ctx, s.a.features.Fleet.Capacity.Simulate(ctx, view), view, node, mayRead)
+	return &berthv1.PlanDrainResponse{Warnings: warnings}, err
 }
 
 // drainOf returns the node change for a request, or nil. An updated drain keeps its start time,

@@ -60,10 +60,13 @@ func (a *API) require(r berthv1.Requirement) error {
 // LeaderLoops returns the loops that the leader runs in each term, by name.
 func (a *API) LeaderLoops() map[string]func(context.Context) { return a.features.Loops() }
 
-// AdmitScheduledRun applies the limits of batch jobs and image policies to the child job of a scheduled time.
+// AdmitScheduledRun applies the limits of batch jobs, the failure margin and image policies to the child job of a scheduled time.
 func (a *API) AdmitScheduledRun(ctx context.Context, child *berthv1.Job) (*berthv1.Job, error) {
 	s := &feature.Submission{Op: feature.OpLaunch, View: a.store.View(), Job: child}
 	if err := limitBatchJob(ctx, s); err != nil {
+		return nil, err
+	}
+	if err := a.features.Fleet.Margin.Admit(ctx, s); err != nil {
 		return nil, err
 	}
 	return a.features.Image.AdmitScheduledRun(ctx, s.Job)
@@ -135,7 +138,7 @@ func (c core) SetResource(ctx context.Context, q *berthv1.SetResourceRequest) (*
 }
 
 func (c core) Autoscale(ctx context.Context, job *berthv1.Job, event *berthv1.ScalingEvent) error {
-	_, err := c.a.scaleInPlace(ctx, feature.OpAutoscale, job, event)
+	_, _, err := c.a.scaleInPlace(ctx, feature.OpAutoscale, job, event)
 	return err
 }
 

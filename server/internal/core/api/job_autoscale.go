@@ -15,26 +15,29 @@ import (
 	"github.com/berthd/berth/server/internal/workload/autoscale"
 )
 
-// scaleInPlace commits the counts in an event without a job version, and returns the evaluation.
-func (a *API) scaleInPlace(ctx context.Context, op feature.Operation, job *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Evaluation, error) {
+// scaleInPlace commits the counts in an event without a job version, and returns the evaluation and the
+// warnings of admission.
+func (a *API) scaleInPlace(ctx context.Context, op feature.Operation, job *berthv1.Job, event *berthv1.ScalingEvent) (_ *berthv1.Evaluation, warnings []string, _ error) {
 	event.Namespace, event.Job, event.Previous = job.GetNamespace(), job.GetName(), job.GroupNamed(event.GetGroup()).GetCount()
 	if event.GetCount() > event.GetPrevious() {
 		scaled := proto.CloneOf(job)
 		if g := scaled.GroupNamed(event.GetGroup()); g != nil {
 			g.Count = new(event.GetCount())
 		}
-		if err := a.admit(ctx, &feature.Submission{Op: op, View: a.store.View(), Job: scaled}); err != nil {
-			return nil, err
+		sub := &feature.Submission{Op: op, View: a.store.View(), Job: scaled}
+		if err := a.admit(ctx, sub); err != nil {
+			return nil, nil, err
 		}
 		if err := a.backend.LimitShare(ctx, job.GetNamespace()); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
+		warnings = sub.Warnings
 	}
 	eval := rpc.NewEvaluation(job, berthv1.Evaluation_job_changed)
 	_, err := a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_GroupScaled{GroupScaled: &berthv1.GroupScaled{Event: event, SpecRevision: job.GetSpecRevision(), Evaluation: eval}}
 	})
-	return eval, err
+	return eval, warnings, err
 }
 
 // scaledGroup returns the group that a ScaleJob request names, or nil.
@@ -60,7 +63,7 @@ func (s jobService) scaleAutoscaled(ctx context.Context, q *berthv1.ScaleJobRequ
 			return nil, problem.New(problem.Invalid, "count", "group %q may have %d to %d instances%s, not %d", group, b.Min, b.Max, b.During(), q.GetCount()).
 				WithRemedy("choose a count within these bounds, or submit the job with other bounds")
 		}
-		eval, err := s.a.scaleInPlace(ctx, feature.OpScale, job, &berthv1.ScalingEvent{Group: group, Count: q.GetCount(), Reason: q.GetReason()})
+		eval, warnings, err := s.a.scaleInPlace(ctx, feature.OpScale, job, &berthv1.ScalingEvent{Group: group, Count: q.GetCount(), Reason: q.GetReason()})
 		if problem.Is(err, problem.Conflict) && try < registerAttempts {
 			continue
 		} else if err != nil {
@@ -68,8 +71,8 @@ func (s jobService) scaleAutoscaled(ctx context.Context, q *berthv1.ScaleJobRequ
 		}
 		return &berthv1.RegisterJobResponse{
 			EvaluationId: eval.GetId(), Version: job.GetVersion(), SpecRevision: job.GetSpecRevision(),
-			Warnings: []string{fmt.Sprintf("group %q is autoscaled, so the count can rise immediately and drop after %s; to keep it, change min and max",
-				group, autoscale.FormatDuration(autoscale.Stabilization(scaling)))},
+			Warnings: append(warnings, fmt.Sprintf("group %q is autoscaled, so the count can rise immediately and drop after %s; to keep it, change min and max",
+				group, autoscale.FormatDuration(autoscale.Stabilization(scaling)))),
 		}, nil
 	}
 }

@@ -12,6 +12,7 @@ var fleetRules = permit.Rules{
 	"NodeService/GetNodeUsage":        permit.InCluster(acl.ClusterRead),
 	"NodeService/SetNodeEligibility":  permit.InCluster(acl.NodeWrite).Idempotent(),
 	"NodeService/DrainNode":           permit.InCluster(acl.NodeWrite).Idempotent(), // a repeat only restarts the deadline
+	"NodeService/PlanDrain":           permit.InCluster(acl.NodeWrite).Computing(),
 	"NodeService/SetNodeTaints":       permit.InCluster(acl.NodeWrite).Idempotent(),
 	"NodeService/GetTopology":         permit.Listing(acl.Read).Or(acl.ClusterRead).Computing(),
 	"NodeService/SetNodePlaces":       permit.InCluster(acl.NodeWrite).Idempotent(),

@@ -56,12 +56,19 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 			in.Nodes = append(in.Nodes, n)
 		}
 	}
-	err = plan.Immovable(ctx, view, in.Now, func(a *berthv1.Alloc, reason string) {
-		in.Immovable = append(in.Immovable, upgradecheck.Immovable{
-			Group: fmt.Sprintf("%s/%s.%s", a.GetNamespace(), a.GetJob(), a.GetGroup()), Node: a.GetNodeName(), Reason: reason,
-		})
-	})
-	return upgradecheck.Check(in), err
+	check := plan.NewCheck(view, in.Now)
+	for _, n := range check.Hosts() {
+		outcome, err := check.Drain(ctx, n.GetId())
+		if err != nil {
+			return nil, err
+		}
+		for a, reason := range plan.DrainHarm(view, outcome) {
+			in.Immovable = append(in.Immovable, upgradecheck.Immovable{
+				Group: fmt.Sprintf("%s/%s.%s", a.GetNamespace(), a.GetJob(), a.GetGroup()), Node: a.GetNodeName(), Reason: reason,
+			})
+		}
+	}
+	return upgradecheck.Check(in), nil
 }
 
 // diagnoseServers asks all servers concurrently.

@@ -37,6 +37,13 @@ type Submission struct {
 	Owner string
 	// Reviewed replaces Job for webhooks, if the owner's job omits something that they must see.
 	Reviewed *berthv1.Job
+	// Volumes are those that the owner will create for Job. Restores is set if they bring back earlier data.
+	Volumes  []*berthv1.Volume
+	Restores bool
+	// Unwritten is the job's previous definition, if the owner has not stored any version yet.
+	Unwritten *berthv1.Job
+	// Rehearsal is nil unless View has the effects of earlier dry runs.
+	Rehearsal *Rehearsal
 	// Source is the source whose injected tasks are updated. It is set for OpInject.
 	Source string
 	// Renew lists the sources whose tasks in the stored version admission has refused.

@@ -123,15 +123,22 @@ func (c *Check) rollOut(spec *berthv1.Job, start []string) (asks []reconcile.Ask
 		if spec.IsParent() {
 			continue
 		}
-		unchanged := false
-		if before := old.GroupNamed(g.GetName()); before != nil {
-			was, err := c.compile(old, before)
-			unchanged = err == nil && was.Shape() == compiled.Shape()
+		sameShape := map[*berthv1.Job]bool{}
+		unchanged := func(a *berthv1.Alloc) bool {
+			version := old
+			if !isSimulated(a) { // a rollout in progress may not have reached it
+				version = cmp.Or(c.rules.state.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion()), old)
+			}
+			if _, known := sameShape[version]; !known && version.GroupNamed(g.GetName()) != nil {
+				was, err := c.compile(version, version.GroupNamed(g.GetName()))
+				sameShape[version] = err == nil && was.Shape() == compiled.Shape()
+			}
+			return sameShape[version]
 		}
 		for _, ask := range c.wanted(spec, g) {
 			a := c.cluster.Current(leaving[instanceOfAsk(&ask)])
 			starts := a != nil && slices.Contains(start, a.GetId())
-			if a != nil && simulator.Active(a) && unchanged && !starts {
+			if a != nil && simulator.Active(a) && !starts && unchanged(a) {
 				delete(leaving, instanceOfAsk(&ask))
 				continue
 			}

@@ -1,10 +1,14 @@
 package plan
 
 import (
+	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/workload/simulator"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan/internal/drain"
@@ -16,8 +20,8 @@ import (
 // Remaining is an allocation that a drain has yet to move or stop.
 type Remaining struct {
 	Alloc *berthv1.Alloc
-	// Unplaceable is set if no other node can run the instance.
-	Unplaceable bool
+	// Unplaceable is set if no other node can run the instance, and Crowded if only their other work prevents it.
+	Unplaceable, Crowded bool
 	// Live is set if the drain migrates the instance live, or will try to.
 	Live bool
 	// Volume describes the local volume that binds an unplaceable instance to its node, or is "".
@@ -28,47 +32,73 @@ type Remaining struct {
 
 // DrainSurvey explains the drains in one view. It changes nothing.
 type DrainSurvey struct {
-	view *state.View
-	now  time.Time
-	sim  *drainSimulation // created when it is first needed
+	view  *state.View
+	now   time.Time
+	check func() *Check
 }
 
 // NewDrainSurvey returns a DrainSurvey.
 func NewDrainSurvey(view *state.View, now time.Time) *DrainSurvey {
-	return &DrainSurvey{view: view, now: now}
+	return &DrainSurvey{view: view, now: now, check: sync.OnceValue(func() *Check { return NewCheck(view, now) })}
 }
 
-// Remaining returns the allocations of a draining node that are not stopping, except those of system jobs.
-func (s *DrainSurvey) Remaining(nodeID string) (left []Remaining) {
+// Remaining returns the allocations of a node that are not stopping, except those of system jobs. If the node is not
+// draining yet, the work of the nodes that are leaving goes first.
+func (s *DrainSurvey) Remaining(ctx context.Context, nodeID string) (left []Remaining, _ error) {
 	node := proto.CloneOf(s.view.Node(nodeID))
+	var first []string
 	if node.GetDrain() == nil {
-		return nil
+		first, node.Drain = Leaving(s.view, nodeID), &berthv1.Drain{}
 	}
 	node.Drain.StopInPlace = true
+	simulated := sync.OnceValues(func() (*simulator.Outcome, error) {
+		defer s.check().Mark()()
+		if _, err := s.check().Apply(ctx, Hypothesis{Drain: first}); err != nil {
+			return nil, err
+		}
+		return s.check().Drain(ctx, nodeID)
+	})
 	outlooks := map[*berthv1.Job]*outlook{}
 	for a := range s.view.AllocsByNode(nodeID) {
 		job := s.view.Job(a.GetNamespace(), a.GetJob())
 		if job.GroupNamed(a.GetGroup()) == nil || !a.Wanted() || a.Terminal() || job.GetType() == berthv1.Job_system || node.MaintainedBy(job.Maintenance()) {
 			continue
 		}
-		r := Remaining{Alloc: a}
 		if job.GetType() != berthv1.Job_service {
-			r.Waits = "is a batch job, which runs to completion"
-		} else {
-			if s.sim == nil {
-				s.sim = newDrainSimulation(s.view, s.now)
-			}
-			if outlooks[job] == nil {
-				outlooks[job] = s.outlookOf(job, node)
-			}
-			s.explain(&r, job, node, outlooks[job])
+			left = append(left, Remaining{Alloc: a, Waits: "is a batch job, which runs to completion"})
+			continue
 		}
-		left = append(left, r)
+		outcome, err := simulated()
+		if err != nil {
+			return nil, err
+		}
+		if outlooks[job] == nil {
+			outlooks[job] = s.outlookOf(job, node)
+		}
+		left = append(left, s.explain(a, job, node, outlooks[job], outcome))
 	}
-	if s.sim != nil {
-		s.sim.trial.Undo()
+	return left, nil
+}
+
+// Rescued returns a service's allocation on a node that is down, which waits for capacity and would restart on
+// another node if that were in service. It returns nil if there is none.
+func (s *DrainSurvey) Rescued(ctx context.Context, nodeID string) (*berthv1.Alloc, error) {
+	if !slices.ContainsFunc(slices.Collect(s.view.Nodes("")), volumerules.Silent) {
+		return nil, nil
 	}
-	return left
+	defer s.check().Mark()()
+	outcome, err := s.check().Apply(ctx, Hypothesis{Wake: []string{nodeID}, Waiting: true})
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range outcome.Restarts {
+		a := r.Previous
+		lost := a != nil && volumerules.Silent(s.view.Node(a.GetNodeId()))
+		if lost && r.Alloc.GetNodeId() == nodeID && s.view.Job(a.GetNamespace(), a.GetJob()).GetType() == berthv1.Job_service {
+			return a, nil
+		}
+	}
+	return nil, nil
 }
 
 // outlook describes the allocations of a job, by ID.
@@ -87,7 +117,7 @@ func (s *DrainSurvey) outlookOf(job *berthv1.Job, node *berthv1.Node) *outlook {
 			o.migrating[next.GetPreviousAlloc()] = true
 		}
 	}
-	in := input(s.view, s.sim.binder.fleet, detachedJob(s.view, job), job, s.now)
+	in := input(s.view, s.check().rules.fleet, detachedJob(s.view, job), job, s.now)
 	in.FitsInPlace = nil
 	in.Node = func(id string) *berthv1.Node {
 		if id == node.GetId() {
@@ -103,28 +133,37 @@ func (s *DrainSurvey) outlookOf(job *berthv1.Job, node *berthv1.Node) *outlook {
 	return o
 }
 
-// explain completes the record of a service's allocation.
-func (s *DrainSurvey) explain(r *Remaining, job *berthv1.Job, node *berthv1.Node, o *outlook) {
-	a := r.Alloc
-	if r.Live = o.migrating[a.GetId()]; r.Live {
-		return
+// explain returns the record of a service's allocation, given the outcome of its node's drain.
+func (s *DrainSurvey) explain(a *berthv1.Alloc, job *berthv1.Job, node *berthv1.Node, o *outlook, outcome *simulator.Outcome) Remaining {
+	r := Remaining{Alloc: a, Live: o.migrating[a.GetId()]}
+	if r.Live {
+		return r
 	}
-	r.Live = s.sim.migratesLive(job, a, node) && o.failedMigrations[a.GetId()] < reconcile.MaxMigrationAttempts
-	placed, follows, err := s.sim.place(job, a, r.Live)
-	if err != nil {
-		r.Waits = "has an invalid job spec"
-		return
+	obstacle := reconcile.DriverObstacle(job, a)
+	r.Live = obstacle == nil && reconcile.MigrationObstacle(job, job.GroupNamed(a.GetGroup()), a, node) == nil &&
+		o.failedMigrations[a.GetId()] < reconcile.MaxMigrationAttempts
+	if i := slices.IndexFunc(outcome.Casualties, func(c simulator.Casualty) bool { return c.Alloc.GetId() == a.GetId() }); i >= 0 {
+		cause := outcome.Casualties[i].Cause
+		if !a.Stopped() && !s.hasFollower(a) {
+			r.Volume = s.localVolume(a)
+		}
+		r.Unplaceable, r.Crowded = cause != simulator.Policy || r.Volume != "", cause.Fixable()
 	}
-	if r.Unplaceable = !placed; !placed && !follows {
-		r.Volume = s.localVolume(a)
-	}
-	switch obstacle := reconcile.DriverObstacle(job, a); {
-	case o.mayStop[a.GetId()] || placed && r.Live:
+	switch {
+	case o.mayStop[a.GetId()] || r.Live && !r.Unplaceable:
 	case obstacle != nil && obstacle.Kind == problem.Conflict:
 		r.Waits = "may not stop: " + obstacle.Reason
 	default:
 		r.Waits = "waits for its disruption budget (disruption.max_unavailable)"
 	}
+	return r
+}
+
+// hasFollower reports whether a volume of an allocation has the setting follow.
+func (s *DrainSurvey) hasFollower(a *berthv1.Alloc) bool {
+	return slices.ContainsFunc(a.GetAssignment().GetVolumes(), func(v *berthv1.VolumeGrant) bool {
+		return volumerules.Find(s.view, v.GetNamespace(), v.GetName()).GetSpec().GetFollow()
+	})
 }
 
 // localVolume describes a volume of an allocation that is stored on its node, or returns "".

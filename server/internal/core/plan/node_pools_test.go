@@ -21,13 +21,22 @@ func TestSimulatedDrainOvercommitsVMs(t *testing.T) {
 		c.register(newJob("vms", 4, 2000, func(j *berthv1.Job) { j.Groups[0].Tasks[0].Driver = "qemu" }))
 		c.settle(time.Second)
 		c.wantRunning("vms", 4)
-		err := Immovable(t.Context(), c.store.View(), time.Now(), func(a *berthv1.Alloc, reason string) {
-			if reason != "the VM cannot migrate live" {
-				t.Errorf("instance %d: %s", a.GetIndex(), reason)
+		view := c.store.View()
+		check, moved := NewCheck(view, time.Now()), 0
+		for _, n := range check.Hosts() {
+			outcome, err := check.Drain(t.Context(), n.GetId())
+			if err != nil {
+				t.Fatal(err)
 			}
-		})
-		if err != nil {
-			t.Fatal(err)
+			moved += len(outcome.Restarts)
+			for a, reason := range DrainHarm(view, outcome) {
+				if reason != "the VM cannot migrate live" {
+					t.Errorf("instance %d: %s", a.GetIndex(), reason)
+				}
+			}
+		}
+		if moved != 4 {
+			t.Errorf("%d VMs would move, want 4", moved)
 		}
 	})
 }

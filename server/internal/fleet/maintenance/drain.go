@@ -21,6 +21,13 @@ import (
 const maxNamed = 3
 
 func (r *run) drain(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
+	if o := r.neededForRecovery(ctx, node); o.blocked && !n.GetChanged() {
+		if err := r.Ops.Release(ctx, node.GetId(), r.owner); err != nil {
+			return unless(err)
+		}
+		r.enter(n, stepWait)
+		return o
+	}
 	d := node.GetDrain()
 	want := &berthv1.Drain{
 		StartTime: n.GetStepTime(), IgnoreSystem: r.spec.GetIgnoreSystem(), Reason: "maintenance " + r.resource.GetName(), StopInPlace: d.GetStopInPlace(),
@@ -40,20 +47,14 @@ func (r *run) drain(ctx context.Context, n *berthv1.NodeMaintenance, node *berth
 	if node.GetStatus() != berthv1.Node_ready {
 		return blocked("the node is %s", node.GetStatus())
 	}
-	left := r.remaining(node)
-	var blockers, stoppable []string
-	for _, a := range left {
-		if why := r.blocker(node, a); why != "" {
-			blockers = append(blockers, fmt.Sprintf("%s/%s %s", a.Alloc.GetNamespace(), a.Alloc.Name(), why))
-		} else if a.Unplaceable {
-			stoppable = append(stoppable, a.Alloc.GetId())
-		}
+	left, err := r.remaining(ctx, node)
+	if err != nil {
+		return unless(err)
 	}
+	blockers, stoppable := r.obstacles(node, left)
 	switch {
-	case len(blockers) > maxNamed:
-		return blocked("%d allocations block the drain: %s; ...", len(blockers), strings.Join(blockers[:maxNamed], "; "))
-	case len(blockers) > 0:
-		return blocked("%s", strings.Join(blockers, "; "))
+	case blockers != "":
+		return blocked("%s", blockers)
 	case len(left) > 0 && len(stoppable) == len(left) && !want.GetStopInPlace():
 		want.StopInPlace, n.StoppedAllocs = true, stoppable[:min(len(stoppable), maxStopped/int(max(r.spec.GetMaxNodes(), 1)))]
 		if err := r.setDrain(ctx, node, want); err != nil {
@@ -70,16 +71,38 @@ func (r *run) setDrain(ctx context.Context, node *berthv1.Node, drain *berthv1.D
 }
 
 // remaining returns the allocations that the drain has yet to move or stop, except those of system jobs.
-func (r *run) remaining(node *berthv1.Node) []plan.Remaining {
-	defer func(start time.Time) { r.surveyed += time.Since(start) }(time.Now())
-	if r.survey == nil {
-		r.survey = plan.NewDrainSurvey(r.view(), r.now)
-	}
-	left := r.survey.Remaining(node.GetId())
+func (r *run) remaining(ctx context.Context, node *berthv1.Node) ([]plan.Remaining, error) {
+	defer r.measure(time.Now())
+	left, err := r.currentSurvey().Remaining(ctx, node.GetId())
 	for i := range left {
 		explainFollow(r.view(), node, &left[i])
 	}
-	return left
+	return left, err
+}
+
+func (r *run) currentSurvey() *plan.DrainSurvey {
+	if r.survey == nil {
+		r.survey = plan.NewDrainSurvey(r.view(), r.now)
+	}
+	return r.survey
+}
+
+func (r *run) measure(start time.Time) { r.surveyed += time.Since(start) }
+
+// obstacles describes the allocations that block a drain, and returns the IDs of those that would stop in place.
+func (r *run) obstacles(node *berthv1.Node, left []plan.Remaining) (description string, stoppable []string) {
+	var blockers []string
+	for _, a := range left {
+		if why := r.blocker(node, a); why != "" {
+			blockers = append(blockers, fmt.Sprintf("%s/%s %s", a.Alloc.GetNamespace(), a.Alloc.Name(), why))
+		} else if a.Unplaceable {
+			stoppable = append(stoppable, a.Alloc.GetId())
+		}
+	}
+	if len(blockers) > maxNamed {
+		return fmt.Sprintf("%d allocations block the drain: %s; ...", len(blockers), strings.Join(blockers[:maxNamed], "; ")), stoppable
+	}
+	return strings.Join(blockers, "; "), stoppable
 }
 
 // blocker returns why an allocation can neither move nor stop in place, or "".
@@ -93,7 +116,7 @@ func (r *run) blocker(node *berthv1.Node, a plan.Remaining) string {
 		return a.Waits
 	case a.Waits != "":
 		return cause + ", and " + a.Waits
-	case !node.GetHold().GetDrained():
+	case node.GetDrain() != nil && !node.GetHold().GetDrained():
 		return cause + ", and the drain is an operator's (see berth node drain -monitor " + node.GetName() + ")"
 	case a.Volume == "" && !r.spec.GetStopUnmovable():
 		return cause + " (free capacity, or set stop_unmovable)"

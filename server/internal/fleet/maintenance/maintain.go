@@ -48,8 +48,8 @@ type Config struct {
 	Admit func(context.Context, *berthv1.Job) (*berthv1.Job, error)
 	// Check returns the report of a cluster check, which it starts for a node if necessary.
 	Check func(ctx context.Context, name, node string) (*berthv1.ClusterCheckStatus, error)
-	// StorageRisk returns why the storage daemons on a node's host must not stop now, or "". It may be nil.
-	StorageRisk func(context.Context, *berthv1.Node) string
+	// HostRisk returns why storage or tenant networks cannot spare a node's host now, or "". It may be nil.
+	HostRisk func(context.Context, *berthv1.Node) string
 }
 
 // Run reconciles all maintenances until ctx is cancelled.

@@ -8,12 +8,12 @@ import (
 	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 )
 
-// quorumRisk returns why the server or the storage daemons on a node's host must not restart now, or "".
+// quorumRisk returns why the servers, storage or tenant networks cannot spare a node's host now, or "".
 func (r *run) quorumRisk(ctx context.Context, node *berthv1.Node) string {
-	if why := r.serverRisk(ctx, node); why != "" || r.StorageRisk == nil {
+	if why := r.serverRisk(ctx, node); why != "" || r.HostRisk == nil {
 		return why
 	}
-	return r.StorageRisk(ctx, node)
+	return r.HostRisk(ctx, node)
 }
 
 func (r *run) serverRisk(ctx context.Context, node *berthv1.Node) string {

@@ -222,9 +222,13 @@ func (r *run) acquire(ctx context.Context, n *berthv1.NodeMaintenance, node *ber
 	if why := r.quorumRisk(ctx, node); why != "" {
 		return waiting("%s", why)
 	}
+	if o := r.needed(ctx, node); o.pending {
+		return o
+	}
 	if err := r.Ops.Acquire(ctx, node.GetId(), r.owner, r.budget(), true); err != nil {
 		return unless(err)
 	}
+	r.survey = nil // the next node competes with this one for the free capacity
 	n.StartTime, n.StoppedAllocs = timestamppb.New(r.now), nil
 	for _, d := range node.GetDrivers() {
 		if d.GetHealthy() && !slices.Contains(n.GetDrivers(), d.GetName()) {

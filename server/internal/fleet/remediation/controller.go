@@ -43,8 +43,8 @@ type Controller struct {
 	Decrypt  func(*state.View, *berthv1.Variable) (*berthv1.Variable, error)
 	// Raft returns the servers and their replication progress.
 	Raft func(context.Context) (*berthv1.GetRaftResponse, error)
-	// StorageRisk returns why the storage daemons on a node's host must not stop now, or "".
-	StorageRisk func(context.Context, *berthv1.Node) string
+	// HostRisk returns why storage or tenant networks cannot spare a node's host now, or "".
+	HostRisk func(context.Context, *berthv1.Node) string
 	// Check starts a cluster check of a node, unless it exists.
 	Check func(ctx context.Context, name, node string) (*berthv1.ClusterCheckStatus, error)
 	Log   *slog.Logger
@@ -59,8 +59,8 @@ type term struct {
 	census     census
 	deliveries *controller.Controller[uint32]
 	queued     []uint32
-	// storageRisks holds the latest answer of StorageRisk that keeps a step from being sent, by the incident's ID.
-	storageRisks sync.Map
+	// hostRisks holds the latest answer of HostRisk that keeps a step from being sent, by the incident's ID.
+	hostRisks sync.Map
 }
 
 // Run records incidents and repairs nodes until ctx is cancelled. Only the leader calls it.
@@ -111,9 +111,9 @@ func (t *term) input(ctx context.Context) (Input, *state.View, error) {
 	in.Report = func(name string) *berthv1.ClusterCheckStatus {
 		return fleetkind.CheckStatus(view.Resource(fleetkind.ClusterCheck.Ref("", name)))
 	}
-	in.StorageRisks = map[uint32]string{}
-	for id, why := range t.storageRisks.Range {
-		in.StorageRisks[id.(uint32)] = why.(string)
+	in.HostRisks = map[uint32]string{}
+	for id, why := range t.hostRisks.Range {
+		in.HostRisks[id.(uint32)] = why.(string)
 	}
 	raft, err := t.Raft(ctx)
 	in.Voters = upgradecheck.VotersOf(raft)
@@ -206,11 +206,11 @@ func (t *term) due(ctx context.Context, id uint32) (*berthv1.Incident, *state.Vi
 // storageAllows asks whether the host may go down, and records a refusal. It also reports false for the first consent
 // after a refusal, so that the step's timeout can start again.
 func (t *term) storageAllows(ctx context.Context, view *state.View, in *berthv1.Incident) bool {
-	if why := t.StorageRisk(ctx, view.Node(in.GetNodeId())); why != "" {
-		t.storageRisks.Store(in.GetId(), why)
+	if why := t.HostRisk(ctx, view.Node(in.GetNodeId())); why != "" {
+		t.hostRisks.Store(in.GetId(), why)
 		return false
 	}
-	_, waited := t.storageRisks.LoadAndDelete(in.GetId())
+	_, waited := t.hostRisks.LoadAndDelete(in.GetId())
 	return !waited
 }
 
@@ -230,7 +230,7 @@ func (t *term) deliver(ctx context.Context, id uint32) (time.Duration, error) {
 	}
 	if in == nil {
 		if in, err := Find(view, id); err != nil || in.Ended() || lastStep(in).GetDelivered() || lastStep(in).GetFinishTime() != nil {
-			t.storageRisks.Delete(id)
+			t.hostRisks.Delete(id)
 			return 0, nil
 		}
 		return tick, nil

@@ -44,8 +44,8 @@ type Input struct {
 	Incidents []*berthv1.Incident
 	// Voters are the servers that the cluster should have.
 	Voters upgradecheck.Voters
-	// StorageRisks has, by incident, why the storage on its host has last refused to stop.
-	StorageRisks map[uint32]string
+	// HostRisks has, by incident, why its host could last not be spared.
+	HostRisks map[uint32]string
 	// Allocs returns the number of allocations that a drain has yet to move off a node.
 	Allocs func(nodeID string) int
 	// Report returns the report of a cluster check, which need not exist.

@@ -108,7 +108,7 @@ func (f *fleet) elect() {
 	f.stop()
 	ctx, cancel := context.WithCancel(f.t.Context())
 	f.records = &Records{Ops: nodeops.Ops{Store: f.store, Propose: f.propose, Send: f.send}}
-	c := &Controller{Records: f.records, Machines: f, Raft: f.raft, StorageRisk: f.storageRisk, Log: slog.New(slog.DiscardHandler)}
+	c := &Controller{Records: f.records, Machines: f, Raft: f.raft, HostRisk: f.hostRisk, Log: slog.New(slog.DiscardHandler)}
 	c.Check = func(_ context.Context, name, node string) (*berthv1.ClusterCheckStatus, error) {
 		f.checked.Store(name+" "+node, true)
 		return &berthv1.ClusterCheckStatus{}, nil

@@ -31,18 +31,18 @@ func (c *incident) quorumRisk() string {
 	return clip(c.Voters.Risk(c.node, leaving))
 }
 
-// storageRisk returns why Ceph keeps the running step from being sent, or "". The hold is parked meanwhile,
+// hostRisk returns why Ceph or a network keeps the running step from being sent, or "". The hold is parked meanwhile,
 // because Ceph may be waiting for the repair of another host.
-func (c *incident) storageRisk() string {
+func (c *incident) hostRisk() string {
 	if step := c.running(); step.GetDelivered() || !takesHostDown(step.GetStep().GetAction()) {
 		return ""
 	}
-	return clip(c.StorageRisks[c.in.GetId()])
+	return clip(c.HostRisks[c.in.GetId()])
 }
 
 // resumeHold requests the hold of a running step again, once Ceph no longer refuses.
 func (c *incident) resumeHold() {
-	if c.holds() && c.node.GetHold().GetParked() && c.storageRisk() == "" && !c.in.GetPaused() && c.overBudget() == "" {
+	if c.holds() && c.node.GetHold().GetParked() && c.hostRisk() == "" && !c.in.GetPaused() && c.overBudget() == "" {
 		c.requestHold()
 	}
 }
@@ -56,7 +56,7 @@ func (c *incident) trackDisruption(step *berthv1.IncidentStep) {
 	if action := step.GetStep().GetAction(); !step.GetDelivered() || (action == powerCycle || action == reinstall) && !nodeops.Rebooted(c.node, step.GetBootId()) {
 		c.in.Reason = c.quorumRisk()
 	}
-	if c.in.Reason = cmp.Or(c.in.GetReason(), c.storageRisk()); c.in.GetReason() == "" && c.node.GetHold().GetParked() {
+	if c.in.Reason = cmp.Or(c.in.GetReason(), c.hostRisk()); c.in.GetReason() == "" && c.node.GetHold().GetParked() {
 		c.in.Reason = c.overBudget()
 	}
 	switch {

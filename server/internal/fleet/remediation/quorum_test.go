@@ -79,7 +79,7 @@ func TestRetriesKeepTheQuorum(t *testing.T) {
 	}
 }
 
-func (f *fleet) storageRisk(_ context.Context, n *berthv1.Node) string {
+func (f *fleet) hostRisk(_ context.Context, n *berthv1.Node) string {
 	f.hostsMu.Lock()
 	defer f.hostsMu.Unlock()
 	for _, h := range f.hosts {

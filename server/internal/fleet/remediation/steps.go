@@ -288,7 +288,7 @@ func (c *incident) enforce() {
 		if step.GetStep().GetForce() {
 			change.Drain.Deadline = timestamppb.New(step.GetStartTime().AsTime().Add(timeoutOf(step.GetStep())))
 		}
-	case hold.Counts() && (state == berthv1.Incident_stalled || state == berthv1.Incident_quarantined || c.storageRisk() != ""):
+	case hold.Counts() && (state == berthv1.Incident_stalled || state == berthv1.Incident_quarantined || c.hostRisk() != ""):
 		change.Action = berthv1.HoldChange_park
 	case c.deliverable(step) && step.GetStep().GetAction() == reinstall && !hold.GetAwaitsSuccessor():
 		change.Action = berthv1.HoldChange_await_successor
@@ -309,7 +309,7 @@ func (c *incident) deliverable(step *berthv1.IncidentStep) bool {
 	if disruptsServer(step.GetStep().GetAction()) && c.quorumRisk() != "" {
 		return false
 	}
-	if c.node.GetHold().GetParked() && c.storageRisk() == "" { // while Ceph refuses, a delivery only asks it again
+	if c.node.GetHold().GetParked() && c.hostRisk() == "" { // while Ceph refuses, a delivery only asks it again
 		return false
 	}
 	inRule := slices.ContainsFunc(c.rule.GetSteps(), func(s *berthv1.RemediationStep) bool { return sameAction(s, step.GetStep()) })
