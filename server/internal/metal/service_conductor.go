@@ -18,6 +18,9 @@ import (
 // booting it, and is short because the token stays on the machine's disk.
 const machineTokenTTL = 2 * time.Hour
 
+// singleUseLevel is the feature level of JoinToken.single_use.
+const singleUseLevel = 5
+
 func (a *Service) machineJoinToken(ctx context.Context) (*berthv1.IssueMachineTokenResponse, error) {
 	resp := &berthv1.IssueMachineTokenResponse{}
 	for _, m := range a.Core.Members() {
@@ -28,7 +31,9 @@ func (a *Service) machineJoinToken(ctx context.Context) (*berthv1.IssueMachineTo
 	if a.Store.View().Authority() == nil {
 		return resp, nil
 	}
-	token, err := a.cluster.CreateJoinToken(ctx, &berthv1.CreateJoinTokenRequest{Role: pki.RoleAgent, Ttl: durationpb.New(machineTokenTTL)})
+	token, err := a.cluster.CreateJoinToken(ctx, &berthv1.CreateJoinTokenRequest{
+		Role: pki.RoleAgent, Ttl: durationpb.New(machineTokenTTL), SingleUse: a.Store.View().FeatureLevel() >= singleUseLevel,
+	})
 	resp.Secret = token.GetSecret()
 	return resp, err
 }

@@ -10,6 +10,9 @@ import (
 )
 
 func (a *applier) changeTrust(cmd *berthv1.TrustChanged) error {
+	if id := cmd.GetSpendToken(); id != "" && a.JoinToken(id) == nil {
+		return problem.New(problem.Denied, "", "the join token has already been used").WithRemedy("create another with berth cluster token create")
+	}
 	switch c := cmd.GetPutCertificate(); {
 	case c == nil:
 	case c.GetRevoked(): // unconditional, so that a node cannot evade revocation by renewing its certificate
@@ -24,6 +27,9 @@ func (a *applier) changeTrust(cmd *berthv1.TrustChanged) error {
 	}
 	if cmd.GetPutToken() != nil {
 		a.PutJoinToken(cmd.GetPutToken())
+	}
+	if id := cmd.GetSpendToken(); id != "" {
+		a.DeleteJoinToken(id)
 	}
 	for _, id := range cmd.GetDeleteTokens() {
 		a.DeleteJoinToken(id)

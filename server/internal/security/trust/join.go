@@ -70,6 +70,8 @@ func (s *Service) enrollment(view *state.View, token *berthv1.JoinToken, req *be
 			WithRemedy("run the command on that node, with its -data-dir")
 	case previous != nil, (view.Node(id) != nil || view.Conductor(id) != nil) && s.authMode() == modeEnforce:
 		return nil, problem.New(problem.Exists, "", "node %s has already joined the cluster", id).WithRemedy("%s", pki.RejoinRemedy(id))
+	case token.GetSingleUse():
+		change.SpendToken = token.GetId()
 	}
 	return change, nil
 }

@@ -30,6 +30,9 @@ func (s *Service) CreateJoinToken(ctx context.Context, req *berthv1.CreateJoinTo
 	if err != nil {
 		return nil, err
 	}
+	if record.SingleUse = req.GetSingleUse(); record.GetSingleUse() && token.Role != pki.RoleAgent {
+		return nil, problem.New(problem.Invalid, "single_use", "only an agent token can be limited to one use")
+	}
 	view := s.Store.View()
 	if req.GetNode() != "" {
 		if token.Role != pki.RoleAgent {
