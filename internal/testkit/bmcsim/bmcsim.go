@@ -45,6 +45,8 @@ type Config struct {
 	Operator bool
 	// Overheated reports whether Redfish's temperature sensor is critical. It may be nil.
 	Overheated func() bool
+	// OnWatts and OffWatts are the power that the machine draws. If OnWatts is 0, the BMC measures none.
+	OnWatts, OffWatts uint16
 }
 
 // BMC is a running simulator. The machine writes its serial output to it.
@@ -120,6 +122,13 @@ func (b *BMC) powered() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.cfg.Machine.Powered()
+}
+
+func (b *BMC) watts() uint16 {
+	if b.powered() {
+		return b.cfg.OnWatts
+	}
+	return b.cfg.OffWatts
 }
 
 func (b *BMC) setPower(on, graceful bool) error {

@@ -2,17 +2,19 @@ package bmcsim
 
 import (
 	"context"
+	"encoding/binary"
 	"net"
 
 	"github.com/bougou/go-ipmi/pkg/bmc"
 	"github.com/bougou/go-ipmi/pkg/hal"
 	"github.com/bougou/go-ipmi/pkg/hal/mock"
+	"github.com/bougou/go-ipmi/pkg/handlers"
 	"github.com/bougou/go-ipmi/pkg/server"
 	"github.com/bougou/go-ipmi/pkg/transport/udp"
 	"github.com/bougou/go-ipmi/pkg/types"
 )
 
-// serveIPMI serves power control, boot flags and the console. Sensors and events are available
+// serveIPMI serves power control, boot flags, the power reading and the console. Sensors and events are available
 // only through Redfish.
 func (b *BMC) serveIPMI(ctx context.Context, address string) error {
 	controller := bmc.New(bmc.DeviceInfo{DeviceID: 1, IPMIVersion: 0x20, ManufacturerID: b.cfg.Manufacturer}, [16]byte{1}, hardware{mock.New(), b})
@@ -32,10 +34,26 @@ func (b *BMC) serveIPMI(ctx context.Context, address string) error {
 		return err
 	}
 	b.ipmiAddr = conn.LocalAddr().(*net.UDPAddr)
-	s := server.NewServer(controller, conn, server.WithV15Disabled())
+	registry := handlers.NewRegistry()
+	handlers.RegisterAllHandlers(registry)
+	if b.cfg.OnWatts > 0 {
+		registry.RegisterFunc(types.CommandGetDCMIPowerReading, b.powerReading)
+	}
+	s := server.NewServer(controller, conn, server.WithV15Disabled(), server.WithHandlerRegistry(registry))
 	b.wg.Go(func() { _ = s.Serve(ctx) })
 	b.wg.Go(func() { <-ctx.Done(); s.Close() })
 	return nil
+}
+
+// powerReading answers DCMI's Get Power Reading.
+func (b *BMC) powerReading(context.Context, *handlers.HandlerContext, []byte) ([]byte, types.CompletionCode, error) {
+	const dcmiGroup, measuring = 0xdc, 1 << 6
+	reply := []byte{dcmiGroup}
+	for range 4 { // current, minimum, maximum and average
+		reply = binary.LittleEndian.AppendUint16(reply, b.watts())
+	}
+	reply = append(reply, make([]byte, 8)...) // time and period
+	return append(reply, measuring), types.CodeOK, nil
 }
 
 // hardware is go-ipmi's hardware layer, with the chassis and console replaced.

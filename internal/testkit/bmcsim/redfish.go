@@ -70,6 +70,10 @@ func (b *BMC) resources() map[string]object {
 			"Fans":         []object{{"Name": "Fan 1", "Reading": 4200, "ReadingUnits": "RPM", "Status": healthy}},
 		},
 	}
+	if b.cfg.OnWatts > 0 {
+		tree[chassisPath]["Power"] = link(chassisPath + "/Power")
+		tree[chassisPath+"/Power"] = object{"PowerControl": []object{{"Name": "System Power", "PowerConsumedWatts": b.watts(), "Status": healthy}}}
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.addDrive(tree)

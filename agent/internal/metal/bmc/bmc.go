@@ -105,6 +105,7 @@ type protocol interface {
 	power(ctx context.Context) (Power, error)
 	setPower(ctx context.Context, action Action) error
 	setBoot(ctx context.Context, boot Boot) (readBack Device, err error)
+	watts(ctx context.Context) (*float64, error)
 	// serial returns the IPMI service that carries the serial console.
 	serial(ctx context.Context) (*ipmi, error)
 

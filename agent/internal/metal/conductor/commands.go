@@ -42,7 +42,7 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 		}
 	case *berthv1.MachineCommand_Sensors:
 		var response *berthv1.GetMachineSensorsResponse
-		if response, err = health(termCtx, conn.bmc, q.Sensors.GetEvents()); err == nil {
+		if response, err = health(termCtx, conn.bmc, q.Sensors); err == nil {
 			err = send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_MachineSensors{MachineSensors: response}})
 		}
 	case *berthv1.MachineCommand_Check:
@@ -93,8 +93,12 @@ func (c *Conductor) power(ctx context.Context, b BMC, action string) (berthv1.Ma
 }
 
 // health reads the sensors and the event log. It returns an error only if every query fails.
-func health(ctx context.Context, b BMC, withEvents bool) (*berthv1.GetMachineSensorsResponse, error) {
-	response := &berthv1.GetMachineSensorsResponse{}
+func health(ctx context.Context, b BMC, q *berthv1.GetMachineSensorsRequest) (*berthv1.GetMachineSensorsResponse, error) {
+	if q.GetOnlyWatts() {
+		watts, err := b.Watts(ctx)
+		return &berthv1.GetMachineSensorsResponse{Watts: watts}, err
+	}
+	response, withEvents := &berthv1.GetMachineSensorsResponse{}, q.GetEvents()
 	sensors, err := b.Sensors(ctx)
 	for _, s := range sensors {
 		response.Sensors = append(response.Sensors, &berthv1.MachineSensor{Name: printable(s.Name), Value: s.Value, Unit: printable(s.Unit), Status: printable(s.Status)})

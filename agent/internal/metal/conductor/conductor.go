@@ -49,6 +49,7 @@ type BMC interface {
 	SetPower(ctx context.Context, action bmc.Action) error
 	SetBoot(ctx context.Context, boot bmc.Boot) (readBack bmc.Device, err error)
 	Sensors(ctx context.Context) ([]bmc.Sensor, error)
+	Watts(ctx context.Context) (*float64, error)
 	Events(ctx context.Context) ([]bmc.Event, error)
 	InsertMedia(ctx context.Context, urls ...string) (drive string, err error)
 	EjectMedia(ctx context.Context, name string) error

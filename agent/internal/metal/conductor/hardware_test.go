@@ -194,6 +194,8 @@ func (b *fakeBMC) Sensors(ctx context.Context) ([]bmc.Sensor, error) {
 	return []bmc.Sensor{{Name: "Inlet", Value: new(23.0), Status: "ok"}, {Name: "Fan", Status: "unknown"}}, b.request(ctx, false, func(hardwareState) {})
 }
 
+func (b *fakeBMC) Watts(context.Context) (*float64, error) { return nil, nil }
+
 func (b *fakeBMC) Events(context.Context) ([]bmc.Event, error) {
 	return nil, problem.New(problem.Unsupported, "", "no event log")
 }
