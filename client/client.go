@@ -90,6 +90,7 @@ type Client struct {
 	Packs        berthv1.PackServiceClient
 	Catalogue    berthv1.CatalogueServiceClient
 	Incidents    berthv1.IncidentServiceClient
+	PoolPower    berthv1.PoolPowerServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
 	Registry     berthv1.RegistryServiceClient
@@ -167,6 +168,7 @@ func withServices(conn *grpc.ClientConn, cfg Config) *Client {
 		Packs:        berthv1.NewPackServiceClient(conn),
 		Catalogue:    berthv1.NewCatalogueServiceClient(conn),
 		Incidents:    berthv1.NewIncidentServiceClient(conn),
+		PoolPower:    berthv1.NewPoolPowerServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
 		Registry:     berthv1.NewRegistryServiceClient(conn),

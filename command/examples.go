@@ -88,6 +88,8 @@ var examples = map[string][]string{
 	"node maintain skip":    {"berth node maintain skip october n7"},
 	"operator debug":        {"berth operator debug", "berth operator debug -node n7 n7.tar.gz"},
 	"node clear":            {"berth node clear n1", "berth node clear n1 kernel-oops"},
+	"node power":            {"berth node power", "berth node power -events gpu"},
+	"node wake":             {"berth node wake n1"},
 	"node crashes":          {"berth node crashes", "berth node crashes 3f2a"},
 	"node taint":            {"berth node taint -add dedicated=gpu:keep_off n1", "berth node taint -remove dedicated n1"},
 	"namespace apply":       {"berth namespace apply -quota cpu=64,memory=256GiB,gpu=8 research"},

@@ -35,6 +35,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"dev":      cmdDev,
 	"server":   cmdServer,
 	"agent":    cmdAgent,
+	"bmc":      cmdBMC,
 	"signal":   cmdSignal,
 	"gone":     cmdGone,
 	"wait-for": cmdWaitFor,

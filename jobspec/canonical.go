@@ -48,6 +48,15 @@ var optionalBlocks = map[protoreflect.FullName]bool{
 	"berth.v1.NodePoolPolicy.power":       true, // the hosts stay on
 	"berth.v1.NodePoolPolicy.borrow":      true, // the pool takes no machines
 
+	"berth.v1.MetalConfig.netboot":    true, // the image is written
+	"berth.v1.MetalConfig.root_disk":  true, // the only disk
+	"berth.v1.MetalConfig.cloud_init": true, // only the host name is set
+	"berth.v1.MetalConfig.network":    true, // DHCP on the boot interface
+	"berth.v1.MetalConfig.join":       true, // the system runs no agent
+	"berth.v1.MetalInterface.ip":      true, // no address
+	"berth.v1.MetalBond.ip":           true,
+	"berth.v1.MetalVlan.ip":           true,
+
 	"berth.v1.ProjectTemplate.quota":          true, // the built-in one
 	"berth.v1.ProjectTemplate.limits":         true,
 	"berth.v1.ProjectTemplate.network":        true,

@@ -96,7 +96,7 @@ var areas = []area{
 		needs: cephLab,
 	},
 	{name: "image", tests: "registry", needs: lab + "qemu browser skopeo cosign conformance"},
-	{name: "fleet", tests: "capacity conditions drain maint otlp prometheus rebalance remediation", needs: lab + "haproxy prometheus qemu"},
+	{name: "fleet", tests: "capacity conditions drain maint otlp pool_power prometheus rebalance remediation", needs: lab + "haproxy prometheus qemu"},
 	{name: "fleet-check", packages: "internal/fleet/probe server/internal/fleet/clustercheck", needs: lab + "qemu storage"},
 	{name: "fleet-faults", tests: "faults", needs: "utilities qemu containers lab"},
 	{name: "health", tests: "alerts", needs: "utilities prometheus"},

@@ -25,7 +25,7 @@ func Commands(core *cli.App) *cobra.Command {
 	return a.Group("node", "Inspect, drain and manage nodes", "",
 		cli.ListOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodePlace(),
 		a.Delegate(program.Daemon, "node inventory", "Show the hardware of this host, without a cluster"),
-		a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeMaintain(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
+		a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeMaintain(), a.nodePower(), a.nodeWake(), a.nodeTaint(), a.nodeClear(), a.nodeCrashes(), a.nodeRemove())
 }
 
 func (a *app) nodeStatus() *cobra.Command {
@@ -70,6 +70,8 @@ func (a *app) listNodes(ctx context.Context, c *client.Client, filter string, lo
 
 func eligibilityCell(n *berthv1.Node) ui.Cell {
 	switch {
+	case n.GetStatus() == berthv1.Node_asleep:
+		return ui.Cell{Text: "-", Style: ui.Plain}
 	case n.GetEligibility() == berthv1.Node_eligible:
 		return ui.Cell{Text: "yes", Style: ui.Plain}
 	case n.GetDrain().GetDoneTime() != nil:
@@ -154,8 +156,12 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 func (a *app) printNode(n *berthv1.Node, parked *berthv1.Incident) {
 	a.printNodeLine(n)
 	a.Printf("id %s  pool %s  address %s  status changed %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime()))
-	a.printHold(n, parked)
-	a.printDrain(n)
+	if n.GetHold().GetPower() != nil {
+		a.printPower(n)
+	} else {
+		a.printHold(n, parked)
+		a.printDrain(n)
+	}
 	if n.GetEligibility() == berthv1.Node_ineligible && !n.GetHold().GetCordoned() {
 		a.Printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.Paint(ui.Warn, "ineligible"), cli.NodeLabel(n.GetName(), n.GetId()))
 	}
@@ -258,7 +264,7 @@ func (a *app) nodeRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if n.GetStatus() != berthv1.Node_down && !n.IsMachine() { // for a machine, the servers' error explains how to delete it
+			if n.GetStatus() != berthv1.Node_down && n.GetStatus() != berthv1.Node_asleep && !n.IsMachine() { // for a machine, the servers' error explains how to delete it
 				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down can be removed", n.GetStatus()).
 					WithRemedy("stop its agent first")
 			}

@@ -60,7 +60,7 @@ func StatusStyle(status string) Style {
 		return Warn
 	case "failed", "timed out", "lost", "down", "unhealthy", "failing", "panicked", "crash-looping", "incompatible", "refused":
 		return Bad
-	case "dead", "superseded", "left", "stopped", "cancelled":
+	case "dead", "superseded", "left", "stopped", "cancelled", "asleep":
 		return Faint
 	}
 	return Plain

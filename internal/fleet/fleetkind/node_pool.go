@@ -66,6 +66,9 @@ func validateNodePool(p *berthv1.NodePoolPolicy) error {
 	if err := validateGRES(p.GetGres()); err != nil {
 		return err
 	}
+	if err := cmp.Or(validatePoolPower(p.GetPower()), validatePoolBorrow(p.GetBorrow())); err != nil {
+		return err
+	}
 	within := func(field string, d *durationpb.Duration, longest time.Duration) error {
 		if d != nil && (d.AsDuration() < time.Second || d.AsDuration() > longest) {
 			return resource.Invalid("best_effort."+field, "%s is not between 1s and %gh", d.AsDuration(), longest.Hours())

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/permit"
 	"github.com/berthd/berth/server/internal/fleet"
+	"github.com/berthd/berth/server/internal/fleet/power"
 	"github.com/berthd/berth/server/internal/fleet/rebalancer"
 	"github.com/berthd/berth/server/internal/health"
 	"github.com/berthd/berth/server/internal/history"
@@ -89,6 +90,7 @@ func New(h *feature.Host, c Config) *Set {
 	s.Fleet.StorageRisk, s.Fleet.Checks.Volumes = hostStorage.StopRisk, s.Storage.Volumes
 	s.Fleet.Capacity.Sources, s.Fleet.Capacity.Sample = Losses, vm.Sample
 	s.Fleet.Margin.Pending = vm.Pending
+	hostPower := &power.Service{Host: h, Machines: machines, Gateways: northbound.GatewayNodes, Capacity: s.Fleet.Capacity}
 	settings := vm.Settings{Host: h}
 	s.Storage.Settings, s.Storage.Volumes.Redefine = settings, settings.Redefine
 	s.Storage.RecoverVM = vm.Bin{Host: h}.Recover
@@ -114,7 +116,7 @@ func New(h *feature.Host, c Config) *Set {
 		s.ClusterBackup.Feature(),
 		s.Fleet.Feature(), s.History.Feature(),
 		s.History.PastUseFeature(c.SetPastUse),
-		machines.Feature(),
+		machines.Feature(), hostPower.Feature(),
 		packs.Feature(h, packs.Config{OpenImage: s.Image.OpenStored, CheckSource: s.Image.CheckPackSource, CheckBackupTarget: checkBackupTarget}),
 		vm.Feature(h, vm.Config{
 			ChangeVolume: func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error {
@@ -164,14 +166,18 @@ func (s *Set) Loops() map[string]func(context.Context) {
 	return all
 }
 
-// Kind returns the rules that a feature has for a kind of resource. They may be empty.
-func (s *Set) Kind(name string) feature.KindRules {
+// Kind returns the rules that a feature has for a kind of resource. They may be empty. One further feature may add Resolve.
+func (s *Set) Kind(name string) (rules feature.KindRules) {
+	found := false
 	for _, f := range s.All {
-		if rules, ok := f.Kinds[name]; ok {
-			return rules
+		switch more, ok := f.Kinds[name]; {
+		case ok && !found:
+			rules, found = more, true
+		case ok && rules.Resolve == nil:
+			rules.Resolve = more.Resolve
 		}
 	}
-	return feature.KindRules{}
+	return rules
 }
 
 // Permissions returns the core's and the features' rules.

@@ -49,6 +49,9 @@ func (a *Service) health() feature.HealthSource {
 }
 
 func (a *Service) addNode(r *feature.Report, n *berthv1.Node) {
+	if n.GetStatus() == berthv1.Node_asleep { // package power reports a host that does not wake
+		return
+	}
 	silent := n.GetStatus() != berthv1.Node_ready && !n.IsMachine()
 	maintained := n.GetHold().Counts() && strings.HasPrefix(n.GetHold().GetOwner(), berthv1.MaintenanceOwner)
 	add := func(p feature.Problem) {

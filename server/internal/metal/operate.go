@@ -183,6 +183,8 @@ func (c *change) restart() {
 		c.deploy(op.GetReason())
 	case op.GetKind() == berthv1.MachineOperation_fence:
 		m.Operation = nil // fenced again if the host is still lost and the budget allows it
+	case op.GetSleep():
+		m.Operation = nil // the host may be back in service
 	default:
 		retry := c.start(m.GetPhase(), op.GetKind(), op.GetReason())
 		retry.Disks, retry.Restart, retry.Grace = op.GetDisks(), op.GetRestart(), op.GetGrace()

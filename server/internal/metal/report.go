@@ -126,8 +126,10 @@ func (c *change) completeOperation(op *berthv1.MachineOperation, q *berthv1.Repo
 			c.setPhase(berthv1.Machine_active)
 		}
 	case berthv1.MachineOperation_power_off:
-		c.endAlloc(c.alloc(), berthv1.Alloc_complete, "powered off; the disks are kept")
-		m.AllocId, m.Power = "", berthv1.Machine_off
+		if m.Power = berthv1.Machine_off; !op.GetSleep() {
+			c.endAlloc(c.alloc(), berthv1.Alloc_complete, "powered off; the disks are kept")
+			m.AllocId = ""
+		}
 	case berthv1.MachineOperation_fence:
 		m.FenceTime, m.Power = c.timestamp(), berthv1.Machine_off
 	case berthv1.MachineOperation_verify, berthv1.MachineOperation_rescue, berthv1.MachineOperation_none:

@@ -40,8 +40,10 @@ func (c *change) distrust() {
 		return
 	}
 	switch kind := m.GetOperation().GetKind(); {
-	case kind == berthv1.MachineOperation_fence:
+	case kind == berthv1.MachineOperation_fence, m.GetOperation().GetSleep():
 		m.Operation = nil
+	case kind == berthv1.MachineOperation_boot && !m.GetOperation().GetRestart() && m.GetPhase() != berthv1.Machine_deploying:
+		m.Operation = nil // the pool wakes its host again
 	case kind == berthv1.MachineOperation_none && !m.GetDirty():
 		c.start(berthv1.Machine_inspecting, berthv1.MachineOperation_inspect, "a snapshot was restored")
 		fallthrough

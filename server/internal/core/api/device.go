@@ -67,7 +67,7 @@ func (s deviceService) call(ctx context.Context, nodeID string, order *berthv1.S
 	if err != nil {
 		return nil, err
 	}
-	if status := node.GetStatus(); status == berthv1.Node_down || status == berthv1.Node_disconnected {
+	if status := node.GetStatus(); status == berthv1.Node_down || status == berthv1.Node_disconnected || status == berthv1.Node_asleep {
 		return nil, problem.New(problem.Unavailable, "node_id", "node %s is %s", node.GetName(), status).
 			WithRemedy("run berth node status %s for details", node.GetName())
 	}

@@ -132,7 +132,7 @@ func (s nodeService) RemoveNode(ctx context.Context, q *berthv1.RemoveNodeReques
 	if node.IsMachine() && s.a.store.View().Machine(node.GetId()) != nil {
 		return nil, problem.New(problem.Conflict, "node_id", "node %s is a bare-metal machine", node.GetName()).WithRemedy("run berth machine delete %s", node.GetName())
 	}
-	if node.GetStatus() != berthv1.Node_down {
+	if node.GetStatus() != berthv1.Node_down && node.GetStatus() != berthv1.Node_asleep {
 		return nil, problem.New(problem.Conflict, "node_id", "node %s is %s; only a node that is down can be removed", node.GetName(), node.GetStatus()).
 			WithRemedy("stop its agent and wait until it is down")
 	}

@@ -131,6 +131,10 @@ func (s reservationService) choose(view *state.View, q *berthv1.CreateReservatio
 	}
 	var free []*berthv1.Node
 	for n := range view.Nodes("") {
+		if n.GetStatus() == berthv1.Node_asleep && n.GetHold().GetPower().GetPhase() != berthv1.HostPower_failed { // the reservation wakes it
+			n = proto.CloneOf(n)
+			n.Status, n.Eligibility, n.Drain = berthv1.Node_ready, berthv1.Node_eligible, nil
+		}
 		if !taken[n.GetId()] {
 			free = append(free, n)
 		}

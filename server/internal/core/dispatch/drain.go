@@ -203,7 +203,7 @@ func (d *Dispatcher) drainOn(ctx context.Context, nodeID string, req *berthv1.Dr
 
 func (d *Dispatcher) isDown(nodeID string) bool {
 	node := d.cfg.Store.NodesOf([]string{nodeID})[0]
-	return node == nil || node.GetStatus() == berthv1.Node_down
+	return node == nil || node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_asleep
 }
 
 func (d *Dispatcher) orderDrain(ctx context.Context, nodeID string, req *berthv1.DrainAllocRequest) error {

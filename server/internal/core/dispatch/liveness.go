@@ -137,7 +137,7 @@ func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, l
 		if node.GetStatus() == berthv1.Node_initializing {
 			h.at = h.at.Add(max(0, timing.Restart-ttl))
 		}
-		if node.GetStatus() == berthv1.Node_down || node.IsMachine() && view.Machine(node.GetId()) != nil { // machines send no heartbeats
+		if node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_asleep || node.IsMachine() && view.Machine(node.GetId()) != nil { // machines send no heartbeats
 			continue
 		}
 		if h.at.Before(l.oldest) {

@@ -25,6 +25,10 @@ func (a *applier) changeHold(cmd *berthv1.NodesChanged) error {
 		return problem.New(problem.Conflict, "node", "node %s is held by %s", stored.GetName(), held.GetOwner())
 	case change.GetAction() != berthv1.HoldChange_acquire && held == nil:
 		return problem.New(problem.Conflict, "node", "node %s is not held by %s", stored.GetName(), change.GetOwner())
+	case change.GetPower() != nil && !proto.Equal(held.GetPower(), change.GetPreviousPower()):
+		return problem.New(problem.Conflict, "node", "the power state of node %s has changed", stored.GetName())
+	case change.GetPower().GetPhase() == berthv1.HostPower_stopping && !a.mayStop(stored):
+		return problem.New(problem.Conflict, "node", "node %s is in use", stored.GetName())
 	case change.GetAction() == berthv1.HoldChange_acquire && !held.Counts():
 		if err := a.checkHoldBudgets(stored, change); err != nil {
 			return err
@@ -33,9 +37,33 @@ func (a *applier) changeHold(cmd *berthv1.NodesChanged) error {
 	a.PutNode(cloneWith(stored, func(n *berthv1.Node) {
 		n.Hold = proto.CloneOf(cmp.Or(n.GetHold(), &berthv1.NodeHold{Owner: change.GetOwner(), Since: a.timestamp}))
 		applyHold(n, change, cmd.GetDrain())
+		a.settleSleep(n)
 		n.ModifyRevision = a.Revision()
 	}))
 	return nil
+}
+
+// mayStop reports whether a held node runs nothing, and no operator has taken it over.
+func (a *applier) mayStop(n *berthv1.Node) bool {
+	for alloc := range a.AllocRowsByNode(n.GetId()) {
+		if !alloc.Terminal() {
+			return false
+		}
+	}
+	return !n.GetHold().GetOverridden() && n.GetDrain().GetDoneTime() != nil
+}
+
+// settleSleep makes a silent node asleep while its pool has powered it off, and down once the pool has released it.
+func (a *applier) settleSleep(n *berthv1.Node) {
+	switch off := n.GetHold().GetPower().GetPhase() != berthv1.HostPower_draining; {
+	case off && n.GetStatus() != berthv1.Node_ready:
+		if n.GetStatus() != berthv1.Node_asleep {
+			n.Status, n.StatusTime = berthv1.Node_asleep, a.timestamp
+		}
+		n.StatusReason = ""
+	case !off && n.GetStatus() == berthv1.Node_asleep:
+		n.Status, n.StatusTime, n.StatusReason = berthv1.Node_down, a.timestamp, "its pool has powered it off, and no longer manages it"
+	}
 }
 
 func (a *applier) checkHoldBudgets(node *berthv1.Node, change *berthv1.HoldChange) error {
@@ -59,6 +87,7 @@ func (a *applier) checkHoldBudgets(node *berthv1.Node, change *berthv1.HoldChang
 // applyHold changes a held node. It never replaces or undoes an operator's drain or ineligibility.
 func applyHold(n *berthv1.Node, change *berthv1.HoldChange, drain *berthv1.Drain) {
 	hold := n.GetHold()
+	hold.Power = cmp.Or(change.GetPower(), hold.GetPower())
 	if (change.GetCordon() || drain != nil) && n.GetEligibility() == berthv1.Node_eligible {
 		n.Eligibility, hold.Cordoned = berthv1.Node_ineligible, true
 	}

@@ -70,6 +70,7 @@ func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 			}
 			applyDrain(n, cmd)
 			overrideHold(n, cmd)
+			a.settleSleep(n)
 			n.SetServerConditions(cmd.GetConditions())
 			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), cmd.GetAddTaints(), cmd.GetRemoveTaints())
 			n.ModifyRevision = a.Revision()

@@ -51,7 +51,7 @@ func (b *Backend) OpenAlloc(ctx context.Context, allocID, task *string, tasks Ta
 			return nil, err
 		}
 	}
-	if node != nil && (node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_disconnected) {
+	if s := node.GetStatus(); s == berthv1.Node_down || s == berthv1.Node_disconnected || s == berthv1.Node_asleep {
 		return nil, problem.New(problem.Unavailable, "alloc_id", "the allocation's node %s is %s", node.GetName(), node.GetStatus()).
 			WithRemedy("run berth node status %s for details", node.GetName())
 	}

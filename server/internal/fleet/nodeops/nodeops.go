@@ -61,6 +61,16 @@ func (o Ops) AwaitSuccessor(ctx context.Context, nodeID, owner string) error {
 	return o.change(ctx, nodeID, nil, &berthv1.HoldChange{Owner: owner, Action: berthv1.HoldChange_await_successor})
 }
 
+// SetPower replaces the power state of a node that its pool holds. The first state acquires the hold and starts the
+// drain, and the later ones park the hold. The error is a Conflict if the stored state is no longer that of n.
+func (o Ops) SetPower(ctx context.Context, n *berthv1.Node, owner string, power *berthv1.HostPower, drain *berthv1.Drain) error {
+	change := &berthv1.HoldChange{Owner: owner, Action: berthv1.HoldChange_park, Power: power, PreviousPower: n.GetHold().GetPower()}
+	if n.GetHold() == nil {
+		change.Action = berthv1.HoldChange_acquire
+	}
+	return o.change(ctx, n.GetId(), drain, change)
+}
+
 // Release undoes the owner's drain and ineligibility, and deletes its hold if it has one.
 func (o Ops) Release(ctx context.Context, nodeID, owner string) error {
 	if o.Store.View().Node(nodeID).GetHold().GetOwner() != owner {

@@ -43,12 +43,17 @@ type Pacer struct {
 	active        bool
 }
 
+// runsAgent reports whether a node, which may be nil, should send heartbeats.
+func runsAgent(n *berthv1.Node) bool {
+	return n != nil && !n.IsMachine() && n.GetStatus() != berthv1.Node_asleep
+}
+
 // Track records a change of a node. before is nil for a new node, and after for a removed one.
 func (p *Pacer) Track(before, after *berthv1.Node) {
-	if before != nil && !before.IsMachine() {
+	if runsAgent(before) {
 		p.agents--
 	}
-	hasAgent := after != nil && !after.IsMachine()
+	hasAgent := runsAgent(after)
 	if hasAgent {
 		p.agents++
 	}

@@ -94,8 +94,11 @@ func (c *checker) quorum() string {
 func (c *checker) nodes() string {
 	unready, held, faulty := map[string][]string{}, map[string][]string{}, map[string][]string{}
 	var draining []string
+	asleep := 0
 	for _, n := range c.Nodes {
 		switch {
+		case n.GetStatus() == berthv1.Node_asleep:
+			asleep++
 		case n.GetHold() != nil:
 			held[n.GetHold().GetOwner()] = append(held[n.GetHold().GetOwner()], n.GetName())
 		case n.GetStatus() != berthv1.Node_ready:
@@ -121,6 +124,9 @@ func (c *checker) nodes() string {
 	}
 	if len(draining) > 0 {
 		c.add(warning, "wait for the drains", "nodes are draining: %s", names(draining))
+	}
+	if asleep > 0 {
+		return fmt.Sprintf("all nodes are ready (%d) or asleep (%d)", len(c.Nodes)-asleep, asleep)
 	}
 	return fmt.Sprintf("all nodes are ready (%d)", len(c.Nodes))
 }

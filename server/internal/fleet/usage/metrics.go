@@ -11,7 +11,7 @@ var (
 		"Grantable amount of a resource: cpu in threads, memory in bytes, gpu and vf in devices.", []string{"node", "id", "pool", "resource"}, nil)
 	allocatedMetric = prometheus.NewDesc("berth_node_allocated",
 		"Granted amount of a resource, in the units of berth_node_capacity.", []string{"node", "id", "pool", "resource"}, nil)
-	readyMetric   = prometheus.NewDesc("berth_node_ready", "1 if the node is ready.", []string{"node", "id", "pool"}, nil)
+	readyMetric   = prometheus.NewDesc("berth_node_ready", "1 if the node is ready. Absent while it is asleep.", []string{"node", "id", "pool"}, nil)
 	failingMetric = prometheus.NewDesc("berth_jobs_failing", "Jobs with failed or unreachable instances that have not been replaced.", nil, nil)
 )
 
@@ -41,7 +41,9 @@ func (c Collector) Collect(ch chan<- prometheus.Metric) {
 		if n.GetStatus() == berthv1.Node_ready {
 			ready = 1
 		}
-		gauge(readyMetric, ready, n.GetName(), n.GetId(), n.GetPool())
+		if n.GetStatus() != berthv1.Node_asleep { // alerts take 0 for a failure
+			gauge(readyMetric, ready, n.GetName(), n.GetId(), n.GetPool())
+		}
 		allocated := baseUnits(n.GetAllocated())
 		for resource, capacity := range baseUnits(n.GetCapacity()) {
 			if capacity > 0 {

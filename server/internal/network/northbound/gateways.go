@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/internal/network/tenantnet"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 const (
@@ -23,7 +24,7 @@ func (w *world) nodesOn(physical string) []*berthv1.Node {
 	nodes, ok := w.gateways[physical]
 	if !ok {
 		for node := range w.view.Nodes("") {
-			if node.GetAttributes()[tenantnet.AttrPhysical+physical] != "" {
+			if node.GetAttributes()[tenantnet.AttrPhysical+physical] != "" && node.GetStatus() != berthv1.Node_asleep {
 				nodes = append(nodes, node)
 			}
 		}
@@ -40,7 +41,7 @@ func working(node *berthv1.Node, physical ...string) bool {
 }
 
 func silent(node *berthv1.Node) bool {
-	return node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_disconnected
+	return node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_disconnected || node.GetStatus() == berthv1.Node_asleep
 }
 
 // gatewayState returns the properties of a node that the choice of gateways depends on.
@@ -92,6 +93,22 @@ func (w *world) gatewaysOf(r *router, physical ...string) (chosen []*berthv1.Nod
 		}
 	}
 	return chosen
+}
+
+// GatewayNodes returns the IDs of the nodes that are the active or a standby gateway of a router.
+func GatewayNodes(view *state.View) map[string]bool {
+	w, ids := newWorld(view), map[string]bool{}
+	for ns := range view.Namespaces() {
+		for _, r := range w.space(ns.GetName()).allRouters() {
+			if r.gateway == nil {
+				continue
+			}
+			for _, node := range w.gatewaysOf(r, r.physicalNetworks()...) {
+				ids[node.GetId()] = true
+			}
+		}
+	}
+	return ids
 }
 
 // gatewayChassis binds a router port to gateways that are connected to all the physical networks.

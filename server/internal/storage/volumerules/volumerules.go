@@ -213,7 +213,7 @@ func Blocks(s State, v *berthv1.Volume, w *berthv1.VolumeWriter, c Claim) bool {
 
 // Silent reports whether a node, which may be nil, is unreachable or was removed.
 func Silent(n *berthv1.Node) bool {
-	return n == nil || n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected
+	return n == nil || n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected || n.GetStatus() == berthv1.Node_asleep
 }
 
 // defaultKillTimeout matches the default in the schema.

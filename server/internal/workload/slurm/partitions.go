@@ -70,6 +70,8 @@ func (s *Service) ListSlurmPartitions(ctx context.Context, _ *berthv1.ListSlurmP
 func nodeState(n *berthv1.Node, d *berthv1.SlurmNode) string {
 	closed := n.GetEligibility() == berthv1.Node_ineligible || n.GetDrain() != nil || n.GetHold() != nil
 	switch {
+	case n.GetStatus() == berthv1.Node_asleep && n.GetHold().GetPower().GetPhase() != berthv1.HostPower_failed:
+		return "idle" // a job wakes it
 	case n.GetStatus() != berthv1.Node_ready:
 		return "down"
 	case closed && d.GetAllocatedCpus() > 0:

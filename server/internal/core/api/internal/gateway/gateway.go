@@ -101,6 +101,7 @@ func New(c Config) (*Gateway, error) {
 		berthv1.RegisterVMServiceHandler,
 		berthv1.RegisterCapacityServiceHandler,
 		berthv1.RegisterNetworkServiceHandler, berthv1.RegisterCertificateServiceHandler, berthv1.RegisterIncidentServiceHandler,
+		berthv1.RegisterPoolPowerServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,
 		berthv1.RegisterOperatorServiceHandler, berthv1.RegisterSchedulerServiceHandler, berthv1.RegisterStatusServiceHandler,
 	} {
