@@ -17,6 +17,9 @@ type allocation struct {
 	scheduler.Holder
 	entry *entry
 	use   scheduler.Use
+	// instance and started are set if the job has Instances.
+	instance int
+	started  time.Time
 	// evicted is set on a victim. requeues is set if its job returns to the queue when it exits.
 	evicted, requeues bool
 }
@@ -47,27 +50,25 @@ func (all *allocations) position(a *allocation) int {
 func (s *simulation) chargeSearch() { s.steps += fitSteps * (len(s.byID) + s.fleet.Len()) }
 
 // grant records the allocations of a gang or an instance that has been placed.
-func (s *simulation) grant(e *entry, placed []scheduler.Placement) {
-	var exit time.Time
-	if e.RunTime > 0 {
-		exit = s.now.Add(e.RunTime)
-	}
+func (s *simulation) grant(e *entry, placed []scheduler.Placement, instance int, started time.Time) {
+	exit := e.exitOf(instance, started)
 	s.starts++
 	for i := range placed {
-		s.track(e, s.newHolder(e, placed, i), exit)
+		a := s.track(e, s.newHolder(e, placed, i, started), exit)
+		a.instance, a.started = instance, started
 	}
 }
 
 // newHolder returns the allocation for one of a job's placements.
-func (s *simulation) newHolder(e *entry, placed []scheduler.Placement, i int) scheduler.Holder {
+func (s *simulation) newHolder(e *entry, placed []scheduler.Placement, i int, started time.Time) scheduler.Holder {
 	p, name := placed[i], "simulated-"+strconv.FormatUint(s.starts, 10)
 	key := e.asks[p.Ask].Group.Key
 	h := scheduler.HolderOf(&berthv1.Alloc{
 		Id: name + "-" + strconv.Itoa(i), Namespace: key.Namespace, Job: key.Job, Group: key.Group,
 		NodeId: p.NodeID, Assignment: p.Assignment, CreateRevision: firstRevision + s.revision,
 	}, e.Priority)
-	if h.Endless = e.Endless; e.MaxRunTime > 0 {
-		h.Deadline = s.now.Add(e.MaxRunTime)
+	if h.Endless, h.Fixed = e.Endless, e.Fixed; e.MaxRunTime > 0 {
+		h.Deadline = started.Add(e.MaxRunTime)
 	}
 	if e.gang() {
 		h.Gang, h.GangSize = name, len(placed)
@@ -76,7 +77,7 @@ func (s *simulation) newHolder(e *entry, placed []scheduler.Placement, i int) sc
 }
 
 // track records an allocation whose grant is in the fleet. exit is zero if it never exits.
-func (s *simulation) track(e *entry, h scheduler.Holder, exit time.Time) {
+func (s *simulation) track(e *entry, h scheduler.Holder, exit time.Time) *allocation {
 	a, node := &allocation{Holder: h, entry: e, use: scheduler.UseOf(h.Alloc.GetAssignment())}, h.Alloc.GetNodeId()
 	s.byID[h.Alloc.GetId()], s.byNode[node] = a, append(s.byNode[node], h)
 	s.byPriority[h.Priority]++
@@ -94,6 +95,7 @@ func (s *simulation) track(e *entry, h scheduler.Holder, exit time.Time) {
 	default:
 		s.add(event{at: exit, exits: a})
 	}
+	return a
 }
 
 // exit ends an allocation, unless it has been preempted earlier.
@@ -101,18 +103,23 @@ func (s *simulation) exit(a *allocation) {
 	if s.byID[a.Alloc.GetId()] == nil {
 		return
 	}
-	s.release(a)
+	if o := s.outages[a.Alloc.GetNodeId()]; o != nil && !a.evicted && !a.Endless && a.Gang == "" {
+		o.unreported = append(o.unreported, a)
+		return
+	}
+	if s.release(a); !a.evicted {
+		s.reportStop(a)
+	}
 	e := a.entry
 	switch e.running--; {
 	case a.requeues:
-		s.arrivals = append(s.arrivals, arrival{e, 1})
-	case a.evicted:
-	case e.backlog > 0:
+		s.requeue(a)
+	case a.evicted && e.Instances == nil:
+	case !a.evicted && e.backlog > 0:
 		e.backlog--
 		s.arrivals = append(s.arrivals, arrival{e, 1})
-	case e.running+e.waiting > 0 || slices.ContainsFunc(s.arrivals, func(o arrival) bool { return o.entry == e }):
-	case s.cfg.Finished != nil || len(e.dependents) > 0:
-		s.at(s.now.Add(commitDelay), func() { s.finish(e) })
+	default:
+		s.finishIfDone(e)
 	}
 }
 

@@ -55,6 +55,11 @@ func (s *simulation) at(t time.Time, run func()) {
 	s.add(event{at: t, run: run})
 }
 
+// hasEvents reports whether anything happens before the end of the simulation.
+func (s *simulation) hasEvents() bool {
+	return len(s.events) > 0 && (s.cfg.Until.IsZero() || s.events[0].at.Before(s.cfg.Until))
+}
+
 // advance moves the clock to the next event, and applies all events of that time.
 func (s *simulation) advance() {
 	s.now = s.events[0].at

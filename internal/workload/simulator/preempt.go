@@ -83,13 +83,14 @@ func (s *simulation) evict(a *allocation, exit time.Time, gangs map[string]bool)
 	a.Ending, a.evicted = true, true
 	s.byNode[a.Alloc.GetNodeId()][s.position(a)] = a.Holder
 	s.add(event{at: exit, exits: a})
+	s.reportStop(a)
 	switch e := a.entry; {
 	case a.Gang != "":
 		a.requeues, gangs[a.Gang] = !gangs[a.Gang], true
 	case e.MaxParallel > 0 && e.running+e.waiting >= e.MaxParallel: // it counts against max_parallel until it exits
 		a.requeues = true
 	default:
-		s.arrivals = append(s.arrivals, arrival{e, 1})
+		s.requeue(a)
 	}
 }
 

@@ -19,7 +19,8 @@ type entry struct {
 	asks    []*scheduler.Ask
 	shapeID string
 
-	running, waiting, backlog int
+	unsubmitted, running, waiting, backlog int
+	instances
 	// seq and class are set while the job waits, and claim while its victims stop.
 	seq   uint64
 	class *class
@@ -42,7 +43,7 @@ type shape struct {
 	borrows result
 }
 
-// shapeKey includes the namespace only if its quota can refuse the asks.
+// shapeKey includes the namespace only if its quota can refuse the asks, now or after a change.
 type shapeKey struct{ id, namespace string }
 
 // class holds the waiting jobs that differ only in their arrival and their run times, so that a
@@ -81,7 +82,7 @@ func newQueue() queue { return queue{byKey: map[classKey]*class{}, shapes: map[s
 
 func (s *simulation) shapeOf(e *entry) *shape {
 	key := shapeKey{id: cmp.Or(e.shapeID, "job "+strconv.Itoa(e.index))}
-	if s.fleet.Quotas().Limited(e.Namespace) {
+	if len(s.cfg.Changes) > 0 || s.fleet.Quotas().Limited(e.Namespace) {
 		key.namespace = e.Namespace
 	}
 	if s.shapes[key] == nil {
@@ -94,6 +95,11 @@ func (s *simulation) shapeOf(e *entry) *shape {
 		}
 	}
 	return s.shapes[key]
+}
+
+// arrivalOf returns the index of one of a job's arrivals, or -1.
+func (q *queue) arrivalOf(e *entry) int {
+	return slices.IndexFunc(q.arrivals, func(a arrival) bool { return a.entry == e && a.count > 0 })
 }
 
 // admitArrivals enqueues the arrivals in the order in which servers evaluate them.

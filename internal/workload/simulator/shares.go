@@ -58,16 +58,21 @@ type shares struct {
 
 func (s *simulation) initShares() {
 	s.capacity, s.past, s.namespaces = s.fleet.Capacity(), s.cfg.Past, map[string]*namespace{}
-	if s.cfg.FairShare {
+	s.setPolicy(s.cfg.FairShare, s.past != nil)
+}
+
+func (s *simulation) setPolicy(fairShare, pastUse bool) {
+	s.policy = queuepolicy.Policy{PastUse: pastUse}
+	if fairShare {
 		s.policy.Share = func(name string) float64 {
 			ns := s.namespaces[name]
 			if ns.shareVersion != s.version {
-				ns.shareVersion, ns.share = s.version, queuepolicy.Share(ns.used, s.past.Total(ns.project), s.capacity, ns.weight)
+				ns.shareVersion, ns.share = s.version, queuepolicy.Share(ns.used, s.weighedPast().Total(ns.project), s.capacity, ns.weight)
 			}
 			return ns.share
 		}
 	}
-	if s.policy.PastUse = s.past != nil; s.policy.PastUse {
+	if pastUse {
 		s.policy.UserShare = func(name, user string) float64 {
 			a := s.namespaces[name].users[user]
 			if a.shareVersion != s.version {
@@ -78,15 +83,26 @@ func (s *simulation) initShares() {
 	}
 }
 
+// weighedPast returns the past use if the order weighs it, and otherwise nil.
+func (s *simulation) weighedPast() *queuepolicy.PastUse {
+	if !s.policy.PastUse {
+		return nil
+	}
+	return s.past
+}
+
+func (s *simulation) namespaceOf(name string) *namespace {
+	if s.namespaces[name] == nil {
+		settings := s.cfg.Namespaces[name]
+		s.namespaces[name] = &namespace{project: queuepolicy.Project{Name: name, ID: settings.ID}, weight: settings.Weight, users: map[string]*account{}}
+	}
+	return s.namespaces[name]
+}
+
 // accountOf returns a user's account. All users of a namespace have the same one if nothing
 // depends on the user.
 func (s *simulation) accountOf(name, user string) *account {
-	ns := s.namespaces[name]
-	if ns == nil {
-		settings := s.cfg.Namespaces[name]
-		ns = &namespace{project: queuepolicy.Project{Name: name, ID: settings.ID}, weight: settings.Weight, users: map[string]*account{}}
-		s.namespaces[name] = ns
-	}
+	ns := s.namespaceOf(name)
 	if s.past == nil && s.cfg.Gate == nil {
 		user = ""
 	}

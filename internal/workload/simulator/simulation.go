@@ -34,16 +34,21 @@ type simulation struct {
 	claims []*claim
 
 	// version counts all changes. freedAt is the version of the last one that may let a job fit,
-	// and reservedAt that of the last change to reservations.
+	// and reservedAt that of the last change to reservations, nodes or quotas.
 	version, freedAt, reservedAt uint64
 
-	steps          int
-	rough, stopped bool
+	reservations []*berthv1.Reservation
+	// outages has the nodes that a change has marked down.
+	outages map[string]*outage
+
+	steps                  int
+	rough, paused, stopped bool
 }
 
 func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 	s := &simulation{cfg: cfg, fleet: cfg.Fleet, visit: visit, now: cfg.Now, queue: newQueue(), allocations: newAllocations()}
 	s.fleet.SetHolders(s.holdersOn, func() time.Time { return s.now })
+	s.reservations, s.outages = slices.Clone(cfg.Reservations), map[string]*outage{}
 	s.initShares()
 	s.reserve()
 	entries := make([]*entry, len(cfg.Jobs))
@@ -53,7 +58,7 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 			j = new(*j)
 			j.Relaxed = nil
 		}
-		entries[i] = &entry{Job: j, index: i, asks: j.Asks, shapeID: j.Shape, seq: j.Seq, backlog: j.Backlog, account: s.accountOf(j.Namespace, j.User)}
+		entries[i] = &entry{Job: j, index: i, asks: j.Asks, shapeID: j.Shape, seq: j.Seq, unsubmitted: j.Count, backlog: j.Backlog, account: s.accountOf(j.Namespace, j.User)}
 		s.lastSeq = max(s.lastSeq, j.Seq)
 	}
 	for _, h := range cfg.Permanent {
@@ -61,6 +66,12 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 	}
 	for _, r := range cfg.Running {
 		s.track(entries[r.Job], r.Holder, r.Exit)
+	}
+	for _, e := range entries {
+		s.initInstances(e)
+	}
+	for _, c := range cfg.Changes {
+		s.at(c.Time, func() { s.apply(c) })
 	}
 	for _, e := range entries {
 		for _, i := range e.After {
@@ -78,7 +89,26 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 
 // submit adds a job to the queue now, or at its time.
 func (s *simulation) submit(e *entry) {
-	s.at(e.Submit, func() { s.enqueue(e, e.Count) })
+	s.at(e.Submit, func() { s.enqueue(e, s.takeUnsubmitted(e)) })
+}
+
+// takeUnsubmitted returns how many times a job's asks join the queue at its submission.
+func (s *simulation) takeUnsubmitted(e *entry) (n int) {
+	if s.cfg.Submitted != nil && !e.finished {
+		s.cfg.Submitted(e.index)
+	}
+	n, e.unsubmitted = e.unsubmitted, 0
+	return n
+}
+
+// finishIfDone finishes a job that has nothing left to run.
+func (s *simulation) finishIfDone(e *entry) {
+	if e.finished || e.running+e.waiting+len(e.idle) > 0 || s.arrivalOf(e) >= 0 {
+		return
+	}
+	if e.finished = e.Instances != nil; s.cfg.Finished != nil || len(e.dependents) > 0 {
+		s.at(s.now.Add(commitDelay), func() { s.finish(e) })
+	}
 }
 
 // finish releases the jobs that depend on one whose last allocation has exited.
@@ -93,7 +123,7 @@ func (s *simulation) finish(e *entry) {
 		if d.Submit.After(s.now) {
 			s.submit(d)
 		} else {
-			s.arrivals = append(s.arrivals, arrival{d, d.Count})
+			s.arrivals = append(s.arrivals, arrival{d, s.takeUnsubmitted(d)})
 		}
 	}
 }
@@ -114,7 +144,7 @@ func (s *simulation) done(ctx context.Context) bool {
 func (s *simulation) reserve() {
 	var active []*berthv1.Reservation
 	var changes []time.Time
-	for _, r := range s.cfg.Reservations {
+	for _, r := range s.reservations {
 		if scheduler.ReservationHolds(r, s.now) {
 			active = append(active, r)
 		}
@@ -127,13 +157,18 @@ func (s *simulation) reserve() {
 	s.head.noteChange(s.now)
 	s.freed()
 	if s.reservedAt = s.version; len(changes) > 0 {
-		s.at(slices.MinFunc(changes, time.Time.Compare), s.reserve)
+		version := s.version
+		s.at(slices.MinFunc(changes, time.Time.Compare), func() {
+			if s.reservedAt == version { // otherwise a later call has added its own event
+				s.reserve()
+			}
+		})
 	}
 }
 
 // schedule evaluates jobs in turn until none can start.
 func (s *simulation) schedule(ctx context.Context) {
-	for !s.done(ctx) {
+	for !s.done(ctx) && !s.paused {
 		if s.cfg.Budget > 0 && s.steps > s.cfg.Budget && !s.rough {
 			s.rough = true
 			s.releaseHead()

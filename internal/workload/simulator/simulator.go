@@ -1,8 +1,9 @@
 // Package simulator answers questions about a cluster's future with the servers' placement code,
 // holds, preemption and queue policy. It has no I/O, clock or randomness.
 //
-// Run plays the queue forward in simulated time. Servers forecast start times with it, and
-// `berth sim queue` replays generated workloads. A Cluster fails and drains nodes, and tries changes.
+// Run plays the queue forward in simulated time. Servers forecast start times and replay their history
+// with it, and `berth sim queue` plays generated workloads. A Cluster fails and drains nodes, and
+// tries changes.
 //
 // It decides as package plan of the servers does, whose tests compare the two. It leaves out the
 // time that placing, starting and stopping an allocation take.
@@ -20,6 +21,8 @@ import (
 // Config is the state from which a simulation starts. Run modifies only Fleet.
 type Config struct {
 	Now time.Time
+	// Until, if not zero, is when the simulation ends.
+	Until time.Time
 	// Fleet has the nodes and quotas, and the grants of Running and Permanent. It has no holds.
 	Fleet *scheduler.Fleet
 	// Jobs lists the jobs that run, wait or will arrive.
@@ -30,11 +33,13 @@ type Config struct {
 	// Head is the job for which capacity is held, or nil.
 	Head         *Head
 	Reservations []*berthv1.Reservation
+	// Changes is ordered by time. Those until Now apply once the instances with Sites are on their nodes.
+	Changes []Change
 
 	// Namespaces may omit those with the default weight and no past use.
 	Namespaces map[string]Namespace
 	FairShare  bool
-	// Past is nil unless the order weighs past use.
+	// Past is nil unless the order weighs past use, now or after a change.
 	Past *queuepolicy.PastUse
 	// Borrowing is set if some namespace may borrow quota, which others may then reclaim.
 	Borrowing bool
@@ -42,9 +47,11 @@ type Config struct {
 	Disruptions func(scheduler.GroupKey) int
 	// Gate may be nil.
 	Gate Gate
-	// Finished is called with an index in Jobs after the job's last exit. It may change the demand of
-	// Fleet, and may be nil.
-	Finished func(job int)
+	// Submitted and Finished are called with an index in Jobs, before the job first joins the queue and
+	// after its last exit. They may change the demand of Fleet, and may be nil.
+	Submitted, Finished func(job int)
+	// Stopped is called for each allocation of a job with Instances, when it exits or is interrupted. It may be nil.
+	Stopped func(Stop)
 	// NoHolds starts every job that fits, as a baseline for comparisons.
 	NoHolds bool
 
@@ -87,6 +94,15 @@ type Job struct {
 	MaxRunTime, RunTime time.Duration
 	// Endless is set for a service, which no hold waits for.
 	Endless bool
+	// Fixed is set if new allocations cannot be preempted.
+	Fixed bool
+	// LostAfter is how long an allocation waits for a node that a change has marked down.
+	LostAfter time.Duration
+
+	// Instances, if not nil, replaces RunTime. It has Count plus Backlog elements, which start in order.
+	Instances []Lifetime
+	// Checkpoints is set if one of the Instances keeps its progress when it is interrupted.
+	Checkpoints bool
 }
 
 // Running is an allocation that holds its grant at Config.Now.
@@ -133,10 +149,10 @@ type Gate interface {
 
 // Start is one placement of a job's Asks: a gang, or one instance.
 type Start struct {
-	// Job is an index in Config.Jobs.
-	Job        int
-	Time       time.Time
-	Placements []scheduler.Placement
+	// Job is an index in Config.Jobs, and Instance one in its Instances if it has any.
+	Job, Instance int
+	Time          time.Time
+	Placements    []scheduler.Placement
 	// BackfillUntil is when backfill had to exit, or zero if there could be none.
 	BackfillUntil time.Time
 	// Rough is set once Config.Budget is spent. The jobs of a partition then start strictly in
@@ -148,7 +164,7 @@ type Start struct {
 // happen, or all of the budget is spent. The only error is that of ctx.
 func Run(ctx context.Context, cfg Config, visit func(Start) bool) error {
 	s := newSimulation(cfg, visit)
-	for s.schedule(ctx); !s.done(ctx) && len(s.events) > 0; s.schedule(ctx) {
+	for s.schedule(ctx); !s.done(ctx) && s.hasEvents(); s.schedule(ctx) {
 		s.advance()
 	}
 	return ctx.Err()

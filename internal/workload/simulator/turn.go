@@ -167,7 +167,11 @@ func (s *simulation) start(e *entry, n int) (started int) {
 				s.head.noteOvertaking(e, p.NodeID)
 			}
 		}
-		s.grant(e, start.Placements)
+		if e.Instances != nil {
+			start.Instance = e.idle[0]
+			e.removeIdle(0)
+		}
+		s.grant(e, start.Placements, start.Instance, s.now)
 		s.dequeue(e)
 		s.stopped = s.stopped || !s.visit(start)
 	}
