@@ -141,6 +141,9 @@ func (a *Agent) runDevices(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.devices.Run(ctx) })
+	if a.devices.fake != nil { // the kernel has no events for simulated hardware
+		return
+	}
 	if err := a.devices.WatchKernel(ctx); err != nil {
 		a.log.Warn("cannot receive kernel events; polling for hardware changes", "error", err, "interval", a.cfg.Watch)
 	}
