@@ -50,6 +50,7 @@ type Service struct {
 	replicas []*replica
 
 	pastUseErr atomic.Pointer[error] // the result of the last update
+	replaying  atomic.Bool
 
 	recentMu sync.Mutex
 	recent   map[string]time.Time // see repeats

@@ -39,20 +39,28 @@ func (m *pastMeter) update(ctx context.Context, j *journal.Journal, view *state.
 	if last == nil || last.HalfLife != halfLife || now.Before(last.Time) || !slices.Equal(gaps, m.gaps) || !status.Damaged.Equal(m.damaged) {
 		last = &queuepolicy.PastUse{HalfLife: halfLife, Time: now.Add(-pastHalfLives * halfLife)}
 	}
-	next, r := last.Decayed(now), reader{view: view}
-	w := &sweep{period: period{since: last.Time.UnixNano(), until: now.UnixNano()}, now: now.UnixNano()}
+	next, err := extendPastUse(ctx, j, view, last, now, now)
+	if err == nil {
+		*m = pastMeter{next, gaps, status.Damaged}
+	}
+	return next, err
+}
+
+// extendPastUse returns the past use until a time, given that until an earlier one.
+func extendPastUse(ctx context.Context, j *journal.Journal, view *state.View, last *queuepolicy.PastUse, until, now time.Time) (*queuepolicy.PastUse, error) {
+	next, r := last.Decayed(until), reader{view: view}
+	w := &sweep{period: period{since: last.Time.UnixNano(), until: until.UnixNano()}, now: now.UnixNano()}
 	w.charge = func(h *berthv1.Holdings_Holding, revision uint64, held time.Duration) {
 		if h.GetKind() != recorder.KindJob || r.former(h.GetNamespace(), h.GetNamespaceId(), revision) {
 			return
 		}
-		until := time.Unix(0, min(w.clock, w.until))
+		end := time.Unix(0, min(w.clock, w.until))
 		amount := queuepolicy.Amount{CPUMilli: float64(h.GetCpuMilli()), MemoryMiB: float64(h.GetMemoryMib()), GPUMilli: float64(h.GetGpuMilli())}
-		next.Charge(queuepolicy.Project{Name: h.GetNamespace(), ID: h.GetNamespaceId()}, h.GetUserId(), h.GetUserName(), amount, until.Add(-held), until)
+		next.Charge(queuepolicy.Project{Name: h.GetNamespace(), ID: h.GetNamespaceId()}, h.GetUserId(), h.GetUserName(), amount, end.Add(-held), end)
 	}
 	if err := w.run(ctx, j); err != nil {
 		return nil, err
 	}
-	*m = pastMeter{next, gaps, status.Damaged}
 	return next, nil
 }
 

@@ -35,7 +35,7 @@ type sweep struct {
 }
 
 func (w *sweep) run(ctx context.Context, j *journal.Journal) error {
-	baselines, err := j.Baselines()
+	baselines, err := j.Baselines(journal.Changes)
 	if err != nil {
 		return err
 	}

@@ -37,18 +37,21 @@ func (d *demand) record(j *job, spec *berthv1.Job) {
 	if d.remove(j.key); finished {
 		return
 	}
-	wanted := devicesWanted(j, spec)
-	for _, w := range wanted {
+	d.add(j.key, jobDemand{spec.GetVersion(), devicesWanted(j, spec)})
+}
+
+func (d *demand) add(key jobKey, more jobDemand) {
+	for _, w := range more.wanted {
 		d.total += w.Count
 		d.changed += w.Count
 	}
-	if len(wanted) == 0 {
+	if len(more.wanted) == 0 {
 		return
 	}
 	if d.byJob == nil {
 		d.byJob = map[jobKey]jobDemand{}
 	}
-	d.byJob[j.key] = jobDemand{spec.GetVersion(), wanted}
+	d.byJob[key] = more
 }
 
 func (d *demand) remove(key jobKey) {

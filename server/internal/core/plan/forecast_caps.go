@@ -7,6 +7,7 @@ import (
 	"github.com/berthd/berth/internal/workload/simulator"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan/internal/queue"
+	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/workload/batchlimit"
 )
 
@@ -29,16 +30,26 @@ func (m *model) gate(jobs []simulator.Job) simulator.Gate {
 	if !batchlimit.AnyCaps(m.view) {
 		return nil
 	}
-	g, byScope := &capGate{ledger: queue.NewUserLedger(), jobs: make([]cappedJob, len(jobs))}, map[batchlimit.Scope][]queuepolicy.UserCap{}
-	for i, spec := range m.specs {
+	return newCapGate(jobs, m.specs, func(int) *state.View { return m.view })
+}
+
+// newCapGate returns a gate for jobs and their specs. viewOf returns the view that has the caps of a job.
+func newCapGate(jobs []simulator.Job, specs []*berthv1.Job, viewOf func(job int) *state.View) *capGate {
+	type scopeKey struct {
+		view *state.View
+		batchlimit.Scope
+	}
+	g, byScope := &capGate{ledger: queue.NewUserLedger(), jobs: make([]cappedJob, len(jobs))}, map[scopeKey][]queuepolicy.UserCap{}
+	for i, spec := range specs {
 		subject, j := subjectOf(spec, &berthv1.Author{Id: jobs[i].User}), &g.jobs[i]
 		if j.key, j.charge = keyOf(spec).inQueue(), subject.Charge; !subject.Counts {
 			continue
 		}
-		if _, known := byScope[subject.scope]; !known {
-			byScope[subject.scope] = batchlimit.Of(m.view, subject.scope).Caps
+		key := scopeKey{viewOf(i), subject.scope}
+		if _, known := byScope[key]; !known {
+			byScope[key] = batchlimit.Of(key.view, key.Scope).Caps
 		}
-		j.caps = byScope[subject.scope]
+		j.caps = byScope[key]
 		for _, ask := range jobs[i].Asks {
 			j.need = j.need.Plus(queuepolicy.UserNeedOf(ask.Group), ask.Count)
 			j.need.Jobs += uint64(ask.Count)

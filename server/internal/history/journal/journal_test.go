@@ -156,16 +156,16 @@ func TestRetention(t *testing.T) {
 	const day = 24 * time.Hour
 	j := open(t, Config{})
 	for n := range 500 {
-		streams := []Stream{Events, Changes}
+		streams := []Stream{Events, Changes, Trace}
 		if n%7 == 0 {
-			streams = append(streams, Baselines)
+			streams = append(streams, Baselines, TraceBaselines)
 		}
 		j.Append(entryAt(uint64(n+1), epoch.Add(time.Duration(n)*day), 10, streams...))
 	}
 	mustSync(t, j)
 	j.expire(t.Context(), epoch.Add(100*365*day)) // this server's clock is wrong
 	// Day 499 is the newest. Usage is kept from the baseline of day 98, which is the last one before day 99.
-	for s, want := range map[Stream]uint64{Events: 410, Changes: 99, Baselines: 99} {
+	for s, want := range map[Stream]uint64{Events: 410, Changes: 99, Baselines: 99, Trace: 407, TraceBaselines: 407} {
 		if got := records(t, j, s)[0].Revision; got != want {
 			t.Errorf("the oldest of the %s is %d, want %d", bucketNames[s], got, want)
 		}

@@ -102,19 +102,19 @@ type Baseline struct {
 	Time     int64
 }
 
-// Baselines returns the baselines, oldest first.
-func (j *Journal) Baselines() (all []Baseline, err error) {
+// Baselines returns the baselines of Changes or Trace, oldest first.
+func (j *Journal) Baselines(of Stream) (all []Baseline, err error) {
 	err = j.read(func(tx *bolt.Tx) (err error) {
-		all, err = baselines(tx, math.MaxInt)
+		all, err = baselines(tx, of, math.MaxInt)
 		return err
 	})
 	return all, err
 }
 
-func baselines(tx *bolt.Tx, limit int) (all []Baseline, err error) {
+func baselines(tx *bolt.Tx, of Stream, limit int) (all []Baseline, err error) {
 	for from, more := (ID{}), true; more && err == nil && len(all) < limit; {
 		more = false
-		err = walk(tx, Baselines, from, false, func(r Record) bool {
+		err = walk(tx, baselinesOf[of], from, false, func(r Record) bool {
 			all, from, more = append(all, Baseline{r.Revision, r.Time}), ID{Revision: r.Revision + 1}, true
 			return false
 		})

@@ -15,16 +15,23 @@ type Stream uint32
 
 // The streams.
 const (
-	Events    Stream = iota // HistoryEvent
-	Jobs                    // FinishedJob
-	Specs                   // Job, under the ID of its FinishedJob
-	Outputs                 // FinishedJob with only its ID and output
-	Changes                 // Holdings of the objects that changed
-	Baselines               // Holdings of all objects, in one or more records of a revision
+	Events         Stream = iota // HistoryEvent
+	Jobs                         // FinishedJob
+	Specs                        // Job, under the ID of its FinishedJob
+	Outputs                      // FinishedJob with only its ID and output
+	Changes                      // Holdings of the objects that changed
+	Baselines                    // Holdings of all objects, in one or more records of a revision
+	Trace                        // SchedulingTrace with the changes of a revision
+	TraceBaselines               // SchedulingTrace with everything, in one or more records of a revision
 	streamCount
 )
 
-var bucketNames = [streamCount][]byte{[]byte("events"), []byte("jobs"), []byte("specs"), []byte("outputs"), []byte("changes"), []byte("baselines")}
+var bucketNames = [streamCount][]byte{
+	[]byte("events"), []byte("jobs"), []byte("specs"), []byte("outputs"), []byte("changes"), []byte("baselines"), []byte("trace"), []byte("trace-baselines"),
+}
+
+// baselinesOf maps a stream of changes to the stream of the complete states that they start from.
+var baselinesOf = map[Stream]Stream{Changes: Baselines, Trace: TraceBaselines}
 
 // ID identifies a record within its stream, on every server.
 type ID struct {

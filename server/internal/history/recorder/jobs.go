@@ -117,6 +117,11 @@ func (s subject) finish(job *berthv1.Job) {
 	s.b.add(journal.Specs, spec)
 }
 
+// ofEarlierRun reports whether an allocation ended before a batch job was submitted again.
+func ofEarlierRun(job *berthv1.Job, row *state.AllocRow) bool {
+	return runsToCompletion(job) && row.JobVersion() != job.GetVersion() && row.ModifyTime().Before(job.GetSubmitTime().AsTime())
+}
+
 // addAllocs describes the allocations of a job's last run.
 func (b *batch) addAllocs(f *berthv1.FinishedJob, job *berthv1.Job) {
 	var first, last state.AllocRow
@@ -127,8 +132,8 @@ func (b *batch) addAllocs(f *berthv1.FinishedJob, job *berthv1.Job) {
 		return 0
 	}
 	for row := range b.tx.AllocRowsByJob(job.GetNamespace(), job.GetName()) {
-		if runsToCompletion(job) && row.JobVersion() != job.GetVersion() && row.ModifyTime().Before(job.GetSubmitTime().AsTime()) {
-			continue // of an earlier run
+		if ofEarlierRun(job, row) {
+			continue
 		}
 		if f.Allocs++; row.Status() == berthv1.Alloc_failed || row.Status() == berthv1.Alloc_lost {
 			f.FailedAllocs++

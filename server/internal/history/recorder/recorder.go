@@ -1,5 +1,5 @@
-// Package recorder derives a server's history from the log entries that it applies: events, finished jobs, and the
-// resources that each object holds.
+// Package recorder derives a server's history from the log entries that it applies: events, finished jobs, the
+// resources that each object holds, and the trace of scheduling.
 //
 // Records are a function of the entry and the state, so all servers derive the same ones, and a replay of the log
 // repeats them. Only baselines differ, which a server adds whenever earlier records may be missing, and the user of a
@@ -30,6 +30,7 @@ type Recorder struct {
 	ledger   ledger
 	items    itemChanges
 	allocs   allocChanges
+	tracer   tracer
 }
 
 // New returns a recorder that appends to j.
@@ -66,6 +67,7 @@ func (r *Recorder) Changed(c *state.Change) {
 	r.catch(func() {
 		r.ledger.changeAlloc(before, after)
 		r.allocs.add(before, after)
+		r.tracer.changeAlloc(&r.ledger, before, after)
 	})
 }
 
@@ -77,7 +79,10 @@ func (r *Recorder) Applied(tx *state.Tx, entry *berthv1.LogEntry) {
 		r.allocs.describe(b)
 		b.describeEntry()
 	})
-	r.catch(func() { r.ledger.record(b, r.journal.Lost() || r.restored) })
+	baseline := r.journal.Lost() || r.restored
+	r.catch(func() { r.ledger.record(b, baseline) })
+	r.catch(func() { r.tracer.record(b, r.items.all, baseline) })
+	r.tracer.reset()
 	r.items.reset()
 	r.allocs.reset()
 
@@ -106,13 +111,13 @@ type batch struct {
 	entry   *berthv1.LogEntry
 	ledger  *ledger
 	records []journal.Record
-	numbers [journal.Baselines + 1]uint32 // of the next record, by stream
+	numbers [journal.TraceBaselines + 1]uint32 // of the next record, by stream
 }
 
 func (b *batch) time() time.Time { return b.tx.Time() }
 
-// add appends a record. Its ID and time are not part of the message.
-func (b *batch) add(s journal.Stream, m proto.Message) {
+// add appends a record, and returns its size. Its ID and time are not part of the message.
+func (b *batch) add(s journal.Stream, m proto.Message) int {
 	id := journal.ID{Revision: b.tx.Revision(), Number: b.numbers[s]}
 	b.numbers[s]++
 	value, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
@@ -120,4 +125,5 @@ func (b *batch) add(s journal.Stream, m proto.Message) {
 		panic("recorder: cannot encode a record: " + err.Error()) // only invalid UTF-8 fails, which the state cannot hold
 	}
 	b.records = append(b.records, journal.Record{Stream: s, ID: id, Time: b.time().UnixNano(), Value: value})
+	return len(value)
 }

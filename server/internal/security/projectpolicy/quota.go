@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/lib/controller"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/controllers"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -87,6 +88,18 @@ func (c capacities) quota(view *state.View, namespace string, l *berthv1.Limits)
 		q.SharePercent = l.GetMaxSharePercent()
 	}
 	return q
+}
+
+// Shares returns a function that computes a project's default quota from the nodes and limits of a view. It returns
+// nil for a project whose tenants have no max_share_percent.
+func Shares(view *state.View) func(namespace string) *berthv1.Quota {
+	pools := capacitiesOf(view)
+	return func(namespace string) *berthv1.Quota {
+		if l := securitykind.TenantLimits(view.Resource, namespace); l.GetMaxSharePercent() > 0 {
+			return pools.quota(view, namespace, l)
+		}
+		return nil
+	}
 }
 
 // FirstShare returns the entry that must precede a caller's new work, or nil.
