@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
@@ -52,7 +53,7 @@ func Command(a *cli.App) *cobra.Command {
 			defer noteExtent(a, extent, q.GetSince(), more)
 			return cli.ShowList(a, events, func() { printEvents(a, events) })
 		})
-	registerPeriod(cmd, &q.Since, &q.Until)
+	registerPeriod(cmd.Flags(), &q.Since, &q.Until)
 	f := cmd.Flags()
 	f.UintVar(&limit, "limit", defaultLimit, "list at most this `number` of events; 0 lists all")
 	f.StringVar(&q.User, "user", "", "list only what the user or token with this `name` did; \"berth\" selects what Berth did")
@@ -67,7 +68,7 @@ func Command(a *cli.App) *cobra.Command {
 func namespace(a *cli.App) string { return cmp.Or(a.Flags.Namespace, "*") }
 
 // registerPeriod adds -since and -until.
-func registerPeriod(cmd *cobra.Command, since, until **timestamppb.Timestamp) {
+func registerPeriod(f *pflag.FlagSet, since, until **timestamppb.Timestamp) {
 	parse := func(to **timestamppb.Timestamp) func(string) error {
 		return func(text string) error {
 			at, err := cli.ParseTime(text, time.Now())
@@ -75,8 +76,8 @@ func registerPeriod(cmd *cobra.Command, since, until **timestamppb.Timestamp) {
 			return err
 		}
 	}
-	cmd.Flags().Func("since", "start of the period: a `time` such as 2026-01-02 or 2026-01-02T15:04:05Z, or an age such as 12h or 30d", parse(since))
-	cmd.Flags().Func("until", "end of the period: a `time` or an age (default now)", parse(until))
+	f.Func("since", "start of the period: a `time` such as 2026-01-02 or 2026-01-02T15:04:05Z, or an age such as 12h or 30d", parse(since))
+	f.Func("until", "end of the period: a `time` or an age (default now)", parse(until))
 }
 
 // latest returns up to limit items of a list that is served newest first, in the opposite order. A limit of 0 means all.

@@ -31,7 +31,7 @@ func jobsCommand(a *cli.App) *cobra.Command {
 			defer noteExtent(a, extent, q.GetSince(), more)
 			return cli.ShowList(a, jobs, func() { printJobs(a, jobs) })
 		})
-	registerPeriod(cmd, &q.Since, &q.Until)
+	registerPeriod(cmd.Flags(), &q.Since, &q.Until)
 	f := cmd.Flags()
 	f.UintVar(&limit, "limit", defaultLimit, "list at most this `number` of jobs; 0 lists all")
 	f.StringVar(&q.User, "user", "", "list only the jobs of the user or token with this `name`")

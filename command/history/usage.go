@@ -59,7 +59,7 @@ func UsageCommand(a *cli.App) *cobra.Command {
 			}
 			return a.Show(report, func() { printUsage(a, q, report) })
 		})
-	registerPeriod(cmd, &q.Since, &q.Until)
+	registerPeriod(cmd.Flags(), &q.Since, &q.Until)
 	f := cmd.Flags()
 	f.Func("month", "report on a calendar `month` in local time, such as 2026-11", func(text string) error {
 		start, err := time.ParseInLocation("2006-01", text, time.Local)

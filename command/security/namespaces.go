@@ -118,7 +118,7 @@ func (f *namespaceFlags) apply(n *berthv1.Namespace) error {
 		if n.Quota == nil {
 			n.Quota = &berthv1.Quota{}
 		}
-		if err := setQuota(n.Quota, limit); err != nil {
+		if err := SetQuota(n.Quota, limit); err != nil {
 			return err
 		}
 	}

@@ -43,7 +43,7 @@ func projectCreate(a *cli.App) *cobra.Command {
 					continue
 				}
 				one := &berthv1.Quota{}
-				if err := setQuota(one, flag[0]+"="+cmd.Flags().Lookup(flag[0]).Value.String()); err != nil {
+				if err := SetQuota(one, flag[0]+"="+cmd.Flags().Lookup(flag[0]).Value.String()); err != nil {
 					return nil, problem.New(problem.Invalid, "-"+flag[0], "%s", strings.TrimPrefix(problem.From(err).Reason, flag[0]+": "))
 				} else if proto.Size(one) == 0 {
 					return nil, problem.New(problem.Invalid, "-"+flag[0], "the amount must be above 0")

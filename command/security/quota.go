@@ -22,8 +22,8 @@ const quotaHelp = "A quota limits the total resources of the namespace's allocat
 	"MIG instances count as fractions of a GPU. For a resource that the quota omits, tenants keep their share of the cluster (the limit max_share_percent). " +
 	"An empty amount (\"gpu=\") removes one amount, and -no-quota removes all."
 
-// setQuota applies a limit such as "gpu=16" to q.
-func setQuota(q *berthv1.Quota, limit string) error {
+// SetQuota applies a limit such as "gpu=16" to q.
+func SetQuota(q *berthv1.Quota, limit string) error {
 	key, text, ok := strings.Cut(limit, "=")
 	if !ok || key == "" {
 		return problem.New(problem.Invalid, "-quota", "expected resource=amount, got %q", limit).WithRemedy("for example: cpu=64, memory=256GiB or gpu=16")

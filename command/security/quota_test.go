@@ -11,7 +11,7 @@ func TestMistypedQuotaIsRefused(t *testing.T) {
 		"cpus=1": false, "CPU=1": false, "gpus=1": false, "allocations=1": false, "memroy=1GiB": false, "storag=1": false,
 		"gpu=1": true, "tpu=1": true, "vf=1": true, "mig=1": true, "gpu.example.com/x=1": true, "cpus=": true,
 	} {
-		if err := setQuota(&berthv1.Quota{}, limit); (err == nil) != accepted {
+		if err := SetQuota(&berthv1.Quota{}, limit); (err == nil) != accepted {
 			t.Errorf("%s: got %v", limit, err)
 		}
 	}

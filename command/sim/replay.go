@@ -3,6 +3,7 @@ package sim
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"errors"
 	"io"
@@ -46,6 +47,7 @@ func Traces() string { return strings.Join(slices.Sorted(maps.Keys(replayers)), 
 
 // Run replays the trace and prints the result.
 func (o *Replay) Run(out Output) error {
+	o.Trace = cmp.Or(o.Trace, "openb")
 	run := replayers[o.Trace]
 	if run == nil {
 		return problem.New(problem.Invalid, "trace", "unknown trace format %q", o.Trace).WithRemedy("use one of %s", Traces())

@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/berthd/berth/command/fleet/snapshot"
+	"github.com/berthd/berth/command/history"
 	"github.com/berthd/berth/command/internal/cli"
 	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/command/sim"
@@ -27,7 +29,7 @@ import (
 
 func simCommands(a *cli.App) *cobra.Command {
 	return a.Group("sim", "",
-		"These commands run the servers' scheduling code in this process. They never change a cluster.",
+		"These commands run the servers' scheduling code on copies of the state. They never change a cluster.",
 		simBench(a), simQueue(a), simReplay(a), simWhatif(a))
 }
 
@@ -95,7 +97,8 @@ func simQueue(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-const replayHelp = "Replays a trace in the format given by -trace. Files may be gzipped, and CSV columns are identified by their headers. The result counts violations, which are placements that an independent check finds invalid. The formats are:\n" +
+const replayHelp = history.ReplayHelp + "\n" +
+	"With -trace, -nodes or -pods, replays a trace in the format given by -trace. Files may be gzipped, and CSV columns are identified by their headers. The result counts violations, which are placements that an independent check finds invalid. The formats are:\n" +
 	"openb (Alibaba's 2023 GPU trace): places the pods in -pods on the nodes in -nodes, one at a time. Pods never exit, and those that do not fit are dropped. The order comes from -arrivals, or pods are sampled at random until their GPU demand reaches -tune times the cluster's capacity. The berth policy knows only the pods that have arrived so far. The other policies reproduce the FGD paper (USENIX ATC '23). The result shows the allocated and the fragmented share of GPUs as requests grow from 0 to 130 %.\n" +
 	"huawei (mdl1104's VM placement dataset): places the VMs in -pods on the hosts in -nodes, which have two NUMA cells each, with racks from -racks. VMs never exit. An affinity group shares a rack or host, an anti-affinity group uses distinct hosts, and fault domains use distinct racks. Fragmentation is the share of free CPUs on hosts where the next VM is not expected to fit.\n" +
 	"azure (Azure's 2017 VM trace): places the VMs in -pods on -hosts identical hosts, each VM in one NUMA cell, and releases them after the lifetimes in -durations. -flavors and -intervals map the codes in those two files to VM sizes and lifetimes.\n" +
@@ -105,11 +108,41 @@ const replayHelp = "Replays a trace in the format given by -trace. Files may be 
 
 func simReplay(a *cli.App) *cobra.Command {
 	o := sim.Replay{ReadSnapshot: readSnapshotView}
-	cmd := simLeaf(a, "replay", "Replay a recorded workload with a placement policy", replayHelp,
-		func(_ context.Context, out sim.Output) error { return o.Run(out) })
-	cmd.Example = "  berth sim replay -nodes nodes.csv -pods pods.csv -policy FGD\n  berth sim replay -trace events -nodes a.snap -pods events.ndjson"
-	f := cmd.Flags()
-	f.StringVar(&o.Trace, "trace", "openb", "trace `format`: "+sim.Traces())
+	var past history.Replay
+	var cmd *cobra.Command
+	pastFlags, traceFlags := pflag.NewFlagSet("history", pflag.ContinueOnError), newTraceFlags(&o)
+	past.Register(pastFlags)
+	cmd = simLeaf(a, "replay", "Replay the cluster's history with other nodes, quotas or weights, or replay a trace", replayHelp,
+		func(ctx context.Context, out sim.Output) error {
+			switch ofPast, ofTrace := firstChanged(pastFlags), firstChanged(traceFlags); {
+			case ofTrace == "":
+				a.Output.JSON = out.JSON
+				return past.Run(ctx, a)
+			case ofPast != "":
+				return cli.UsageError(cmd, "-%s applies to the cluster's history, and -%s to a trace", ofPast, ofTrace)
+			}
+			return o.Run(out)
+		})
+	cmd.Example = "  berth sim replay -since 30d -add-nodes 2 -like gpu1\n  berth sim replay -quota lab:gpu=32 -weight lab=2 -svg replay.svg\n" +
+		"  berth sim replay -nodes nodes.csv -pods pods.csv -policy FGD\n  berth sim replay -trace events -nodes a.snap -pods events.ndjson"
+	cmd.Flags().AddFlagSet(pastFlags)
+	cmd.Flags().AddFlagSet(traceFlags)
+	return cmd
+}
+
+// firstChanged returns the name of a flag that the command line sets, or "".
+func firstChanged(flags *pflag.FlagSet) (name string) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Changed && name == "" {
+			name = f.Name
+		}
+	})
+	return name
+}
+
+func newTraceFlags(o *sim.Replay) *pflag.FlagSet {
+	f := pflag.NewFlagSet("trace", pflag.ContinueOnError)
+	f.StringVar(&o.Trace, "trace", "", "trace `format`: "+sim.Traces()+" (default: openb with -nodes and -pods, otherwise the cluster's history)")
 	f.StringVar(&o.Nodes, "nodes", "", "`file` with the nodes")
 	f.StringVar(&o.Pods, "pods", "", "`file` with the workload")
 	f.StringVar(&o.Arrivals, "arrivals", "", "openb: `file` with the order of pods and the tie-break order of nodes (default: sampled from -seed)")
@@ -132,7 +165,7 @@ func simReplay(a *cli.App) *cobra.Command {
 	f.Uint32Var(&o.Rebalance.MaxNodes, "max-nodes", defaults.MaxNodes, "with -rebalance: `number` of source nodes per round")
 	f.DurationVar(&o.Rebalance.Period, "period", defaults.Period, "with -rebalance: `duration` to which -max-moves applies")
 	f.DurationVar(&o.Rebalance.Cooldown, "cooldown", defaults.Cooldown, "with -rebalance: `duration` for which a VM stays after its placement or move")
-	return cmd
+	return f
 }
 
 func simWhatif(a *cli.App) *cobra.Command {
