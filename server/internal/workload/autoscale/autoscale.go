@@ -121,14 +121,11 @@ func addAllGroups(view *state.View, add func(telemetry.Group)) {
 // addChangedGroups omits removed groups, which their own timers reconcile.
 func addChangedGroups(c *state.Change, add func(telemetry.Group)) {
 	before, _ := c.Before().(*berthv1.Job)
-	if after, _ := c.Item().(*berthv1.Job); before.GetSpecRevision() != after.GetSpecRevision() || resting(before) != resting(after) {
+	after, _ := c.Item().(*berthv1.Job)
+	sameTurn := func(a, b *berthv1.Group) bool { return a.Resting() == b.Resting() }
+	if before.GetSpecRevision() != after.GetSpecRevision() || !slices.EqualFunc(before.GetGroups(), after.GetGroups(), sameTurn) {
 		addGroups(after, add)
 	}
-}
-
-// resting returns the index of a job's first resting group, or -1.
-func resting(job *berthv1.Job) int {
-	return slices.IndexFunc(job.GetGroups(), (*berthv1.Group).Resting)
 }
 
 // watchDemand adds the groups of a service that needs an instance now.

@@ -70,21 +70,22 @@ type Demand struct {
 	// Routed is set if such requests can arrive, and Unknown if some of them may be unreported.
 	Routed, Unknown bool
 	// Last is the time of the latest request, or zero.
-	Last     time.Time
-	InFlight float64
+	Last time.Time
+	// Rate is in requests per second.
+	Rate float64
 }
 
 // Plus returns the demand for the groups of both operands.
 func (d Demand) Plus(o Demand) Demand {
-	return Demand{d.Routed || o.Routed, d.Unknown || o.Unknown, times.Later(d.Last, o.Last), d.InFlight + o.InFlight}
+	return Demand{d.Routed || o.Routed, d.Unknown || o.Unknown, times.Later(d.Last, o.Last), d.Rate + o.Rate}
 }
 
 // Demand returns the demand for any group, whether or not it is autoscaled.
 func (a *Autoscaler) Demand(view *state.View, job *berthv1.Job, g *berthv1.Group, now time.Time) Demand {
 	t := a.traffic(view, job, g, now, true)
 	d := Demand{Routed: t.routed, Unknown: t.routed && t.missing != "", Last: t.lastRequest}
-	if t.concurrency != nil {
-		d.InFlight = *t.concurrency
+	if t.rate != nil {
+		d.Rate = *t.rate
 	}
 	return d
 }

@@ -93,3 +93,28 @@ func TestMeshOnlyService(t *testing.T) {
 		w.want(1, 0, "keeps 1 instance")
 	})
 }
+
+func TestDemandThroughTheMeshWithoutScaling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const caller = 20
+		w := newWorld(t, byConcurrency())
+		job := proto.CloneOf(w.job())
+		g := job.Groups[0]
+		g.Scaling, g.Mesh, g.Services[0].Port = nil, &berthv1.Mesh{}, "http"
+		w.update(func(tx *state.Tx) {
+			tx.PutJob(job)
+			tx.DeleteResource(tx.Resource(traffickind.LoadBalancer.Ref("default", "www")))
+			tx.PutJob(&berthv1.Job{Namespace: "default", Name: "caller", Version: 1, Groups: []*berthv1.Group{{
+				Name: "g", Mesh: &berthv1.Mesh{Upstreams: []*berthv1.MeshUpstream{{Namespace: "default", Service: "web"}}},
+			}}})
+			tx.PutAlloc(&berthv1.Alloc{Id: allocID(caller), Namespace: "default", Job: "caller", JobVersion: 1, Group: "g", NodeId: "n0", Status: berthv1.Alloc_running})
+		})
+		if d := w.Demand(w.cfg.Store.View(), job, g, time.Now()); d != (Demand{Routed: true}) {
+			t.Errorf("without calls: %+v", d)
+		}
+		w.repeat(time.Minute, caller, &berthv1.ServiceTraffic{Requests: 10, Active: 500})
+		if d := w.Demand(w.cfg.Store.View(), job, g, time.Now()); !d.Routed || d.Unknown || !d.Last.Equal(time.Now()) || d.Rate != 10 {
+			t.Errorf("with calls: %+v", d)
+		}
+	})
+}

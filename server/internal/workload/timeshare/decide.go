@@ -1,11 +1,11 @@
 package timeshare
 
 import (
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/lib/times"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/workload/autoscale"
 )
@@ -16,6 +16,9 @@ const (
 	minBusyWindow, maxBusyWindow = 2 * time.Second, 30 * time.Second
 	// demandInterval is the time between decisions while the resting side has work.
 	demandInterval = 2 * time.Second
+	// rateMargin is the factor by which the resting side's request rate must exceed that of a busy active side. Requests
+	// in flight are no measure: standby slows a side, which multiplies them.
+	rateMargin = 1.25
 )
 
 func minTurn(spec *berthv1.TimeShare) time.Duration {
@@ -118,9 +121,9 @@ func decide(t *share, p plan, now, start time.Time) decision {
 func followDemand(active, resting autoscale.Demand, minTurn time.Duration, turnStart, now, start time.Time) (reason string, again time.Time) {
 	window := min(max(minTurn, minBusyWindow), maxBusyWindow)
 	busy := func(d autoscale.Demand) bool { return now.Sub(d.Last) < window }
-	due := turnStart.Add(minTurn)
+	due := times.Later(turnStart.Add(minTurn), start.Add(window))
 	if !resting.Routed { // background work, which waits for a pause in the requests
-		due = slices.MaxFunc([]time.Time{turnStart, active.Last, start}, time.Time.Compare).Add(minTurn)
+		due = times.Later(times.Later(turnStart, start), active.Last).Add(minTurn)
 	}
 	switch {
 	case resting.Routed && !busy(resting), !resting.Routed && !active.Routed:
@@ -132,8 +135,8 @@ func followDemand(active, resting autoscale.Demand, minTurn time.Duration, turnS
 		return "the other side has had no requests for " + autoscale.FormatDuration(minTurn), time.Time{}
 	case !busy(active):
 		return "it has requests, and the other side has none", now.Add(demandInterval)
-	case resting.InFlight > active.InFlight:
-		return "it has more requests in flight than the other side", now.Add(demandInterval)
+	case resting.Rate > rateMargin*active.Rate:
+		return "it has more requests than the other side", now.Add(demandInterval)
 	}
 	return "", now.Add(demandInterval)
 }

@@ -106,8 +106,8 @@ func TestNoSwitchToASideThatCannotServe(t *testing.T) {
 
 func TestDemand(t *testing.T) {
 	now := noon.Add(time.Hour)
-	requests := func(ago time.Duration, inFlight float64) autoscale.Demand {
-		return autoscale.Demand{Routed: true, Last: now.Add(-ago), InFlight: inFlight}
+	requests := func(ago time.Duration, rate float64) autoscale.Demand {
+		return autoscale.Demand{Routed: true, Last: now.Add(-ago), Rate: rate}
 	}
 	idle := autoscale.Demand{Routed: true}
 	for name, c := range map[string]struct {
@@ -118,7 +118,7 @@ func TestDemand(t *testing.T) {
 		"only the resting side":      {idle, requests(0, 0), "night"},
 		"an old request":             {idle, requests(time.Minute, 0), "day"},
 		"both, the active is busier": {requests(0, 5), requests(0, 1), "day"},
-		"both, equally":              {requests(0, 1), requests(0, 1), "day"},
+		"both, about equally":        {requests(0, 10), requests(0, 12), "day"},
 		"both, the other is busier":  {requests(0, 1), requests(0, 5), "night"},
 		"a silent load balancer":     {autoscale.Demand{Routed: true, Unknown: true}, requests(0, 5), "day"},
 		"background work waits":      {requests(4*time.Minute, 0), autoscale.Demand{}, "day"},
@@ -134,6 +134,10 @@ func TestDemand(t *testing.T) {
 	if s.sides[0].demand, s.sides[1].demand = idle, requests(0, 5); decideAt(s, now).turn != s.turn {
 		t.Error("demand ended a scheduled turn")
 	}
+	s.spec = &berthv1.TimeShare{OnDemand: true}
+	if d := decide(s, plan{}, now, now.Add(-time.Second)); d.turn != s.turn || !d.again.After(now) {
+		t.Errorf("a new leader, which has no report for the active side yet: %+v", d)
+	}
 }
 
 func TestDemandNeverShortensATurn(t *testing.T) {
@@ -144,7 +148,7 @@ func TestDemandNeverShortensATurn(t *testing.T) {
 			now = now.Add(time.Duration(rapid.IntRange(0, 120).Draw(t, "step")) * time.Second)
 			for _, side := range s.sides {
 				if side.demand.Routed = rapid.Bool().Draw(t, "routed"); rapid.Bool().Draw(t, "busy") {
-					side.demand.Last, side.demand.InFlight = now, rapid.Float64Range(0, 9).Draw(t, "in flight")
+					side.demand.Last, side.demand.Rate = now, rapid.Float64Range(0, 9).Draw(t, "rate")
 				}
 			}
 			d := decideAt(s, now)
