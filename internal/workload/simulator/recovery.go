@@ -187,7 +187,11 @@ func (r *recovery) turn(w *waiter) {
 	if len(w.rest()) == 0 || w.Asked > r.at || w.claim != nil {
 		return
 	}
-	r.withAccess(w, func() { r.started(w.Request, w.place(r.fleet, false)) })
+	r.withAccess(w, func() {
+		if r.placeShared(w.Request); len(w.rest()) > 0 {
+			r.started(w.Request, w.place(r.fleet, false))
+		}
+	})
 	if len(w.rest()) == 0 || !w.Preempts || w.Due > r.at || w.searched > r.version {
 		return
 	}

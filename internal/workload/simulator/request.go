@@ -24,6 +24,8 @@ type Request struct {
 	Whole bool
 	// Preferred is the node to use if the instances fit there, or "".
 	Preferred string
+	// Sharing is nil unless the instances take part in a time share.
+	Sharing *Sharing
 
 	Priority           uint32
 	Preempts, Expected bool

@@ -101,7 +101,7 @@ func (c *Check) Worsens(ctx context.Context, h Hypothesis, all bool) (*simulator
 func (c *Check) Headroom(ctx context.Context, spec *berthv1.Job) (simulator.Headroom, error) {
 	spec = proto.CloneOf(spec)
 	for _, g := range spec.GetGroups() {
-		g.Volumes, g.Stateful, g.OnDisconnect, g.Ephemeral = nil, nil, nil, true
+		g.Volumes, g.Stateful, g.OnDisconnect, g.TimeShare, g.Ephemeral = nil, nil, nil, nil, true
 		if _, err := c.compile(spec, g); err != nil {
 			return simulator.Headroom{}, err
 		}

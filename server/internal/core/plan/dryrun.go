@@ -308,6 +308,9 @@ const maxDryRunPreemptions = 512
 func nextVersion(view *state.View, spec *berthv1.Job) *berthv1.Job {
 	stored, next := view.Job(spec.GetNamespace(), spec.GetName()), proto.CloneOf(spec)
 	next.NamespaceId = view.SuccessorID(spec.GetNamespace())
+	for _, g := range next.GetGroups() {
+		g.TimeShare = stored.GroupNamed(g.GetName()).GetTimeShare()
+	}
 	if stored != nil && !stored.GetStopped() && !stored.Failed() && proto.Equal(specOf(next), specOf(stored)) {
 		return stored
 	}

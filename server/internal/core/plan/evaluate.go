@@ -155,7 +155,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 			n += l.placeGang(j, b, w.asks[:1])
 			w.asks = w.asks[1:]
 		case w.rivals.Exist() && set.asks[0].Node == "" && !set.replaces:
-			if n += l.placeSome(j, b, set, min(l.placementLimit(j, slice-n), l.fairCount(j, set))); set.remaining > 0 {
+			if n += l.placeNext(j, b, set, min(l.placementLimit(j, slice-n), l.fairCount(j, set))); set.remaining > 0 {
 				l.yield(j, set)
 			}
 			w.asks = w.asks[1:]
@@ -175,6 +175,7 @@ func (l *Loop) proposeChanges(j *job, b *batch, slice int) int {
 		b.addDeployment(j, w.deployment)
 		w.deployment = nil
 	}
+	l.keepServing(j)
 	for _, a := range w.result.Reductions {
 		if a.Halted() {
 			l.releaseStopped(j, b, a.GetId())

@@ -118,5 +118,5 @@ func (r *restarter) successors(d *displaced) ([]*simulator.Request, []simulator.
 
 // expected reports whether an instance's loss ends the guarantee that the cluster survives a failure.
 func expected(spec *berthv1.Job, g *berthv1.Group, index uint32, off bool) bool {
-	return endless(spec) && !g.GetBestEffort() && !off && (perNode(spec) || int(index) < scheduler.GroupCount(g))
+	return endless(spec) && !g.GetBestEffort() && !off && (perNode(spec) || index < g.DeclaredCount())
 }

@@ -80,6 +80,7 @@ func (r *restarter) request(spec *berthv1.Job, successors map[instanceKey]*recon
 		}
 	}
 	q.Gang, _ = gangOf(spec, first.Group)
+	q.Sharing = r.sharing(spec, sets[0])
 	q.Whole = spec.RestartsTogether(first.Group) && first.Previous != nil
 	q.Bind = func() []*scheduler.Ask {
 		asks := make([]*scheduler.Ask, len(sets))

@@ -15,7 +15,7 @@ import (
 )
 
 // The evaluation that wakes or places an instance of a time share also reduces the grants of the other side, so the
-// capacity is never free in between. See scheduler.TimeShare.
+// capacity is never free in between. The other side stays in service until then. See scheduler.TimeShare.
 
 // timeShareRetry is the interval at which unplaced instances are tried again, because the tests that wake a
 // blocked job do not count what the other side could lend.
@@ -36,24 +36,30 @@ type timeShare struct {
 	before map[*scheduler.Sharer]*berthv1.Alloc
 }
 
+// sharerOf returns an allocation of a job as an instance of a time share, or nil if it takes no turns in it.
+func sharerOf(view *state.View, job *berthv1.Job, share *berthv1.TimeShareMembership, a *berthv1.Alloc) *scheduler.Sharer {
+	g := job.GroupNamed(a.GetGroup())
+	if job.GetStopped() || g.GetTimeShare().GetId() != share.GetId() || !g.SharesTime(a.GetIndex()) || a.GetCanary() || a.GetIncoming() || a.Dormant() {
+		return nil
+	}
+	own := view.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion()).GroupNamed(a.GetGroup())
+	return &scheduler.Sharer{Group: cmp.Or(own, g), Alloc: a, Resting: g.Resting()}
+}
+
 // timeShareOf returns the instances of a time share. resizing and pending hold the changes in flight, and may be nil.
 func timeShareOf(view *state.View, fleet *scheduler.Fleet, namespace string, share *berthv1.TimeShareMembership,
 	resizing map[string]*resize, pending map[rows.ID]pendingAlloc,
 ) *timeShare {
 	t := &timeShare{TimeShare: scheduler.TimeShare{Fleet: fleet}, before: map[*scheduler.Sharer]*berthv1.Alloc{}}
 	add := func(a *berthv1.Alloc, inFlight bool) {
-		job := view.Job(namespace, a.GetJob())
-		g := job.GroupNamed(a.GetGroup())
-		if job.GetStopped() || g.GetTimeShare().GetId() != share.GetId() || !g.SharesTime(a.GetIndex()) || fleet.Slot(a.GetNodeId()) < 0 {
-			return
+		if m := sharerOf(view, view.Job(namespace, a.GetJob()), share, a); m != nil && fleet.Slot(a.GetNodeId()) >= 0 {
+			m.Fixed, t.before[m] = inFlight, a
+			t.Members = append(t.Members, m)
 		}
-		own := view.JobVersion(namespace, a.GetJob(), a.GetJobVersion()).GroupNamed(a.GetGroup())
-		m := &scheduler.Sharer{Group: cmp.Or(own, g), Alloc: a, Resting: g.Resting(), Fixed: inFlight}
-		t.Members, t.before[m] = append(t.Members, m), a
 	}
 	for _, name := range share.GetJobs() {
 		for a := range view.AllocsByJob(namespace, name) {
-			if a.Wanted() && !a.Terminal() && a.HoldsGrant() && !a.GetCanary() && !a.GetIncoming() && !a.Dormant() {
+			if a.Wanted() && !a.Terminal() && a.HoldsGrant() {
 				add(resizing[a.GetId()].resized(a), false)
 			}
 		}
@@ -71,6 +77,44 @@ func (l *Loop) timeShare(j *job, g *berthv1.Group) *timeShare {
 	t := timeShareOf(l.view, l.fleet, j.key.namespace, g.GetTimeShare(), l.resizing, l.pending)
 	t.Members = slices.DeleteFunc(t.Members, func(m *scheduler.Sharer) bool { return l.occupancy.stopping[m.Alloc.GetId()] })
 	return t
+}
+
+// awaitsWake reports whether the side that has the turn has instances, and none of them has been woken. A quota, a
+// lack of capacity or a paused scheduler can prolong that.
+func (t *timeShare) awaitsWake() (waits bool) {
+	for _, m := range t.Members {
+		if m.Resting {
+			continue
+		}
+		if !m.Alloc.Reduced() {
+			return false
+		}
+		waits = true
+	}
+	return waits
+}
+
+// undo restores the grants in the fleet after an attempt that has placed and resized nothing.
+func (t *timeShare) undo() {
+	for _, m := range t.Members {
+		t.Fleet.ChangeAlloc(m.Alloc, t.before[m])
+		m.Alloc = t.before[m]
+	}
+}
+
+// keepServing drops the reductions of a job's resting groups whose other side has yet to be woken.
+func (l *Loop) keepServing(j *job) {
+	if j.sharesWith == nil {
+		return
+	}
+	result := &j.work.result
+	for _, g := range j.work.spec.GetGroups() {
+		if len(result.Reductions) > 0 && g.Resting() && l.timeShare(j, g).awaitsWake() {
+			result.Reductions = slices.DeleteFunc(result.Reductions, func(a *berthv1.Alloc) bool {
+				return a.GetGroup() == g.GetName() && g.SharesTime(a.GetIndex()) && !a.Halted()
+			})
+		}
+	}
 }
 
 // proposeLoans proposes the changed grants of the resting side.
@@ -104,7 +148,15 @@ func (l *Loop) borrow(j *job, b *batch, set *askSet, n int) {
 	for _, ask := range set.asks[:n] {
 		ids[ask.Previous.GetId()] = l.resizing[ask.Previous.GetId()] == nil
 	}
-	t.Resize(ids, func(a *berthv1.Alloc) (*berthv1.Assignment, error) { return l.resizeGrant(j, set, a) })
+	resized := false
+	t.Resize(ids, func(a *berthv1.Alloc) (*berthv1.Assignment, error) {
+		to, err := l.resizeGrant(j, set, a)
+		resized = resized || err == nil
+		return to, err
+	})
+	if !resized {
+		t.undo()
+	}
 	l.proposeLoans(j, b, t)
 }
 
@@ -122,6 +174,9 @@ func (l *Loop) settleTimeShares(j *job, b *batch) {
 	}
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		t := l.timeShare(j, groups[id])
+		if t.awaitsWake() {
+			continue
+		}
 		t.Lend(nil)
 		if l.proposeLoans(j, b, t); !w.proposed && len(w.result.Asks) == 0 {
 			l.rejoin(j, b, t)
@@ -133,10 +188,10 @@ func (l *Loop) settleTimeShares(j *job, b *batch) {
 	}
 }
 
-// wakeTimeShares evaluates the other jobs of a job's time shares after one of its instances has appeared, started
-// or exited.
+// wakeTimeShares evaluates the other jobs of a job's time shares after one of its instances has appeared, started,
+// changed its role or exited.
 func (l *Loop) wakeTimeShares(j *job, before, after *state.AllocRow, now time.Time) {
-	if j.sharesWith == nil || !after.Exists() || before.Exists() && before.Status() == after.Status() {
+	if j.sharesWith == nil || !after.Exists() || before.Exists() && before.Status() == after.Status() && before.Standby() == after.Standby() {
 		return
 	}
 	for _, name := range j.sharesWith {

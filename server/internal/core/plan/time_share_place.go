@@ -3,6 +3,7 @@ package plan
 import (
 	"slices"
 
+	"github.com/berthd/berth/internal/workload/simulator"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -57,6 +58,9 @@ func (l *Loop) placeShared(j *job, b *batch, set *askSet, limit int) int {
 		return 0
 	}
 	t := l.timeShare(j, g)
+	if g.Resting() && t.awaitsWake() {
+		return 0 // the group is still in service
+	}
 	if !g.Resting() && slices.ContainsFunc(t.Members, func(m *scheduler.Sharer) bool { return m.Resting && m.Fixed }) {
 		j.work.markUnplaced(set, nil) // until the other side's placements are committed and can lend
 		set.asks, set.remaining = nil, 0
@@ -64,6 +68,10 @@ func (l *Loop) placeShared(j *job, b *batch, set *askSet, limit int) int {
 	}
 	var placements []scheduler.Placement
 	l.withAccess(l.access(j, []*scheduler.Ask{set.ask(n, true)}, true), func() { placements = t.place(g, set, n) })
+	if len(placements) == 0 {
+		t.undo()
+		return 0
+	}
 	l.proposeLoans(j, b, t)
 	for _, p := range placements {
 		l.propose(j, b, set.take(p), p)
@@ -92,10 +100,33 @@ func (d *dryRun) placeShared(view *state.View, set *askSet) {
 	}
 }
 
+// sharing returns how the instances of a simulated request take turns, or nil if they do not.
+func (r *restarter) sharing(spec *berthv1.Job, set *askSet) *simulator.Sharing {
+	g := spec.GroupNamed(set.name())
+	n := sharedAsks(g, set, set.remaining)
+	if n == 0 {
+		return nil
+	}
+	return &simulator.Sharing{Group: g, Count: n, Members: func() (members []*scheduler.Sharer) {
+		for _, name := range g.GetTimeShare().GetJobs() {
+			job := r.state.Job(spec.GetNamespace(), name)
+			for _, a := range sortedAllocs(r.state.instances(job)) {
+				if m := sharerOf(r.state.View, job, g.GetTimeShare(), a); m != nil {
+					members = append(members, m)
+				}
+			}
+		}
+		return members
+	}}
+}
+
 // rejoin stops one resting instance of a job that has its node to itself, if its successor fits next to the active
 // side. That restores the sharing after a rollout, a drain or a failure has separated the sides.
 func (l *Loop) rejoin(j *job, b *batch, t *timeShare) {
 	spec, shared := j.work.spec, map[string]bool{}
+	if l.paused || IsExternal(spec) { // the loop would not place the successor
+		return
+	}
 	for _, m := range t.Members {
 		if m.Alloc.GetStatus() != berthv1.Alloc_running || m.Alloc.GetStandby() != m.Resting {
 			return

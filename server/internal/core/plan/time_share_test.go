@@ -82,6 +82,73 @@ func TestTimeShareWithinQuotaOfOneSide(t *testing.T) {
 	})
 }
 
+// The side in service stays there for as long as the other cannot be woken.
+func TestTimeShareNeverStrandsBothSides(t *testing.T) {
+	for name, obstruct := range map[string]func(c *cluster, on bool){
+		"paused scheduler": func(c *cluster, on bool) {
+			c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_SchedulerConfigSet{SchedulerConfigSet: &berthv1.SchedulerConfig{Paused: on}}})
+		},
+		"lowered quota": func(c *cluster, on bool) {
+			c.quota("default", &berthv1.Quota{MemoryMib: map[bool]uint64{true: 500, false: 900}[on]})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLoop(t, func(c *cluster) {
+				c.swapNode("n1", 2000, 1000, 4000)
+				c.startSides(800, 800)
+				c.wantSides("0:n1:800", "0:n1:standby:80")
+				obstruct(c, true)
+				c.turn("night")
+				c.settle(time.Minute)
+				c.wantSides("0:n1:800", "0:n1:standby:80")
+				obstruct(c, false)
+				c.settle(timeShareRetry)
+				c.wantSides("0:n1:standby:80", "0:n1:800")
+			})
+		})
+	}
+}
+
+// The failure check expects both sides back, and places them together as the loop then does.
+func TestCheckPredictsTimeShares(t *testing.T) {
+	for name, tc := range map[string]struct {
+		day, night, spare uint64
+		want              string
+	}{
+		"room for one side":           {800, 800, 1000, "day>n2 night>n2"},
+		"the larger side rests":       {500, 800, 1000, "day>n2 night>n2"},
+		"no room for the next turn":   {500, 800, 700, "day>n2 night:no_match"},
+		"no room for a standby grant": {800, 800, 850, "day>n2 night:no_capacity"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLoop(t, func(c *cluster) {
+				c.swapNode("n1", 2000, 1000, 4000)
+				c.startSides(tc.day, tc.night)
+				c.settle(time.Second)
+				c.swapNode("n2", 2000, tc.spare, 4000)
+				check := c.newCheck()
+				for range 2 { // the first failure is undone
+					c.wantOutcome(tc.want)(check.Fail(t.Context(), nodeID("n1")))
+				}
+				c.setNode("n1", berthv1.Node_down)
+				c.settle(10 * time.Minute)
+				if c.on("n2", "day") != 1 || c.on("n2", "night") != strings.Count(tc.want, "night>n2") {
+					t.Errorf("the failure had another result:\n%s%s", c.describe("day"), c.describe("night"))
+				}
+			})
+		})
+	}
+}
+
+func TestCheckKeepsANewVersionInItsTimeShare(t *testing.T) {
+	withLoop(t, func(c *cluster) {
+		c.swapNode("n1", 2000, 1000, 4000)
+		c.startSides(800, 500)
+		c.wantSides("0:n1:800", "0:n1:standby:50")
+		c.wantOutcome("night>n1")(c.newCheck().Apply(t.Context(), Hypothesis{Jobs: []*berthv1.Job{sized("night", 1, 1500, 700)}}))
+	})
+}
+
 func TestTimeShareWithoutSwapSharesOnlyCPU(t *testing.T) {
 	withLoop(t, func(c *cluster) {
 		c.swapNode("n1", 2000, 1000, 0)

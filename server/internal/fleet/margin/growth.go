@@ -24,8 +24,8 @@ func grows(stored, job *berthv1.Job) bool {
 		return true
 	}
 	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
-		old, count := stored.GroupNamed(g.GetName()), scheduler.GroupCount(g)
-		return count > 0 && (old == nil || count > scheduler.GroupCount(old) || g.GetWholeNode() && !old.GetWholeNode() ||
+		old, count := stored.GroupNamed(g.GetName()), g.DeclaredCount()
+		return count > 0 && (old == nil || count > old.DeclaredCount() || g.GetWholeNode() && !old.GetWholeNode() ||
 			adds(old.GetConstraints(), g.GetConstraints()) || exceeds(useOf(job, g), useOf(stored, old)))
 	})
 }
@@ -57,7 +57,7 @@ func exceeds(u, limit scheduler.Use) bool {
 
 func instancesOf(job *berthv1.Job) (n int) {
 	for _, g := range job.GetGroups() {
-		n += scheduler.GroupCount(g)
+		n += int(g.DeclaredCount())
 	}
 	return n
 }
