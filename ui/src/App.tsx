@@ -9,6 +9,7 @@ import { Page } from "./components/layout";
 import { Empty, Load, ReplyWarnings } from "./components/Load";
 import { FinishedJob } from "./history/FinishedJob";
 import { HistoryPage } from "./history/HistoryPage";
+import { ReplayPage } from "./history/ReplayPage";
 import { UsagePage } from "./history/UsagePage";
 import { Account } from "./pages/account/Account";
 import { Enrolment } from "./pages/account/Factors";
@@ -18,6 +19,7 @@ import { Tokens } from "./pages/admin/Tokens";
 import { Users } from "./pages/admin/Users";
 import { Alloc } from "./pages/alloc/Alloc";
 import { Allocs } from "./pages/alloc/Allocs";
+import { Capacity } from "./pages/capacity/Capacity";
 import { Incident } from "./pages/fleet/Incident";
 import { Incidents } from "./pages/fleet/Incidents";
 import { Scheduling } from "./pages/fleet/Scheduling";
@@ -31,6 +33,7 @@ import { Networks } from "./pages/network/Networks";
 import { NetworkTree } from "./pages/node/NetworkTree";
 import { Node } from "./pages/node/Node";
 import { Nodes } from "./pages/node/Nodes";
+import { Power } from "./pages/node/Power";
 import { Overview } from "./pages/Overview";
 import { Catalogue, UploadPack } from "./pages/pack/Catalogue";
 import { Pack } from "./pages/pack/Pack";
@@ -138,6 +141,9 @@ function Content() {
         <Route path="/projects/:name">{({ name }) => <Project key={name} name={name} />}</Route>
         <Route path="/nodes" component={Nodes} />
         <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
+        <Route path="/capacity" component={Capacity} />
+        <Route path="/power" component={Power} />
+        <Route path="/replay" component={ReplayPage} />
         <Route path="/scheduling" component={Scheduling} />
         <Route path="/peers" component={Peers} />
         <Route path="/incidents" component={Incidents} />

@@ -22,6 +22,8 @@ export const ratio = (used: Numeric, total: Numeric) => (num(total) > 0 ? num(us
 
 export const percent = (fraction: number) => `${Math.round(fraction * 100)}%`;
 
+export const money = (n: number) => n.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 2 });
+
 /** time formats a time with no-break spaces, so that table cells do not wrap it. */
 export const time = (t: string | undefined) =>
   t

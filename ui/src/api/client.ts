@@ -103,6 +103,9 @@ export async function result<T>(call: Promise<{ data?: T }>): Promise<T> {
 /** polled are the options of a query whose data changes without events. */
 export const polled = (ms: number) => ({ refetchInterval: ms, meta: { polled: true } });
 
+/** onDemand are the options of a query that makes the server simulate. Neither events nor failures repeat it. */
+export const onDemand = { meta: { polled: true }, gcTime: 0, retry: false, refetchOnWindowFocus: false };
+
 let refreshing = false;
 let outdated = false;
 

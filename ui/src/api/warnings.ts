@@ -48,7 +48,12 @@ export function collectWarnings(reply: object) {
 }
 
 /** previews are the POST calls that change nothing, even without dry_run. */
-export const previews = ["/v1/jobs/plan", "/v1/jobs/validate"] satisfies (keyof Paths)[];
+export const previews = [
+  "/v1/capacity/headroom",
+  "/v1/history/replay",
+  "/v1/jobs/plan",
+  "/v1/jobs/validate",
+] satisfies (keyof Paths)[];
 
 type ReadsWithWarnings = {
   [P in keyof Paths]: Paths[P] extends {
@@ -63,7 +68,11 @@ type ReadsWithWarnings = {
  * Those of /v1/health summarize, for callers without a token, what the list of problems has in full.
  */
 export type ShownReads = Covers<
-  "/v1/ceph" | "/v1/health" | "/v1/machines/{machine}/sensors" | "/v1/stored-backups",
+  | "/v1/ceph"
+  | "/v1/health"
+  | "/v1/machines/{machine}/sensors"
+  | "/v1/nodes/{node_id}/drain/plan"
+  | "/v1/stored-backups",
   ReadsWithWarnings
 >;
 

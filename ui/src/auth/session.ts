@@ -39,3 +39,6 @@ export function useCan(): (...need: Need) => boolean {
     );
   };
 }
+
+/** seesCluster reports whether the user can read the cluster and every namespace. Only the pattern "*" matches "". */
+export const seesCluster = (can: ReturnType<typeof useCan>) => can("cluster-read") && can("read", "");

@@ -48,3 +48,47 @@ export function Chart({ title, lines, format, mark, stale, children }: Props) {
     </Card>
   );
 }
+
+interface ComparisonProps {
+  title: string;
+  /** series are at most three. Their values are those of the same intervals, which have equal lengths. */
+  series: { name: string; values: number[] }[];
+  /** top is the value at the upper edge. By default it fits the values. */
+  top?: number;
+  format: (n: number) => string;
+  /** span labels the left and the right edge. */
+  span: [string, string];
+}
+
+/** ComparisonChart draws several series on one scale. Their strokes differ in more than colour. */
+export function ComparisonChart({ title, series, top, format, span }: ComparisonProps) {
+  const scale = top ?? Math.ceil(Math.max(1, ...series.flatMap((s) => s.values)));
+  const points = (values: number[]) =>
+    values
+      .map((value, i) => `${((i + 0.5) * 100) / values.length},${100 * (1 - Math.min(1, value / scale))}`)
+      .join(" ");
+  const peaks = series.map(({ name, values }) => `${name}: peak ${format(Math.max(0, ...values))}`).join(". ");
+  return (
+    <Card title={title} actions={<small>0 to {format(scale)}</small>}>
+      <svg className="chart" viewBox="0 -3 100 106" preserveAspectRatio="none" role="img" aria-label={peaks}>
+        {series.map(({ name, values }, i) => (
+          <polyline key={name} className={`series-${i}`} points={points(values)} />
+        ))}
+      </svg>
+      <div className="row">
+        <small>{span[0]}</small>
+        <small className="row end">{span[1]}</small>
+      </div>
+      <div className="row">
+        {series.map(({ name }, i) => (
+          <small key={name} className="row tight">
+            <svg className="chart key" aria-hidden>
+              <polyline className={`series-${i}`} points="0,5 24,5" />
+            </svg>
+            {name}
+          </small>
+        ))}
+      </div>
+    </Card>
+  );
+}

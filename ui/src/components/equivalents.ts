@@ -62,6 +62,12 @@ const [users, tokens] = [clusterList("Users", "/users"), clusterList("Tokens", "
 const [scheduling, incidents] = [clusterList("Scheduling", "/scheduling"), clusterList("Incidents", "/incidents")];
 const [namespaces, peers] = [clusterList("Namespaces", "/namespaces"), clusterList("Peers", "/peers")];
 const alloc = clusterObject("allocation", allocUrl);
+const failure =
+  (domain: string): Page =>
+  (namespace, name) => ({
+    text: `the Capacity page${name ? ` of ${domain} ${name}` : ""}`,
+    href: `/capacity?${new URLSearchParams({ namespace: namespace || "*", ...(name && { [domain]: name }) })}`,
+  });
 const node = clusterObject("node", (q) => `/nodes?${new URLSearchParams({ q })}`); // a node's URL needs its ID
 
 export interface Equivalent {
@@ -78,6 +84,8 @@ export const equivalents: Record<string, Equivalent> = {
   "alloc stop [NAME]": { page: alloc, button: "Replace" },
   "backup adopt [-target TARGET OWNER]": { page: backups, button: "Adopt" },
   "backup list [-target TARGET] [volume/VOLUME]": { page: backups },
+  "capacity -rack NAME": { page: failure("rack") },
+  "capacity [NAME]": { page: failure("host") },
   "cluster check -node NAME": { page: node, button: "Check host" },
   "delete KIND NAME": { page: resource, button: "Delete" },
   "describe KIND [NAME]": { page: resource },
@@ -113,7 +121,9 @@ export const equivalents: Record<string, Equivalent> = {
   "node drain -monitor [NAME]": { page: node },
   "node eligibility -enable [NAME]": { page: node, button: "Mark eligible" },
   "node list": { page: clusterList("Nodes", "/nodes") },
+  "node power [NAME]": { page: clusterList("Power", "/power") },
   "node status [NAME]": { page: node },
+  "node wake [NAME]": { page: node, button: "Wake" },
   "operator scheduler set -half-life HOURS": { page: scheduling, button: "Edit" },
   "operator scheduler set -paused=false": { page: scheduling, button: "Edit" },
   "operator snapshot confirm CREDENTIAL": { page: tokens, button: "Confirm" },

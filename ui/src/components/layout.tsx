@@ -71,7 +71,7 @@ export function Tabs({ base, names, current }: { base: string; names: string[]; 
 
 const tones = {
   good: "running ready healthy successful succeeded complete started active available on leader ok passing allowed resolved cleared done deployed connected up primary passed",
-  warn: "skipped invited degraded restarting starting not-ready blocked deleting pending waiting preparing initializing paused suspended ineligible draining disconnected unknown simulated canary maintenance retained rescue warning at-max metrics-missing open joining slow repairing moving cancelling changing throttled importing restoring creating migrating stopping rebooting updating incomplete",
+  warn: "skipped invited degraded restarting starting not-ready blocked deleting pending waiting preparing initializing paused suspended ineligible draining disconnected unknown simulated canary maintenance retained rescue warning at-max metrics-missing open joining slow repairing moving cancelling changing throttled importing restoring creating migrating stopping rebooting updating incomplete waking installing returning",
   bad: "crash-looping failing failed timed-out lost down unhealthy panicked quarantined unreachable unavailable conflict critical unschedulable dropped refused stalled incompatible interrupted missing unaggregated diverged",
 };
 

@@ -8,10 +8,10 @@ import { Facts, Page } from "../components/layout";
 import { listOptions, useNamespace } from "../components/lists";
 import { ErrorBox, Load } from "../components/Load";
 import { byIndex, Table } from "../components/Table";
-import { count, percent, time } from "../format";
+import { count, money, percent, time } from "../format";
 import { kindUrl, useParam } from "../routes";
 import { toCsv } from "./csv";
-import { Extent, Period, TextFilter, usePeriod, userName } from "./parts";
+import { Extent, Period, projectName, TextFilter, usePeriod, userName } from "./parts";
 
 type Report = Api<"UsageAccounting">;
 type Row = Api<"UsageRow">;
@@ -67,10 +67,6 @@ const share = (part: number | undefined, whole: number) => (part === undefined |
 
 const idleShare = (r: Row) => share(r.idle_gpu_hours, r.idle_gpu_hours + r.used_gpu_hours);
 
-const money = (n: number) => n.toLocaleString("en", { minimumFractionDigits: 2, maximumFractionDigits: 2 });
-
-const project = (r: Row) => (r.namespace || "(cluster)") + (r.namespace_deleted ? " (deleted)" : "");
-
 function Figures({ report, by, since, idle_gpus }: { report: Report; by: string; since?: string; idle_gpus: boolean }) {
   const { rows, total, prices, extent, omitted_rows } = report;
   if (!total) return null;
@@ -115,7 +111,7 @@ function Figures({ report, by, since, idle_gpus }: { report: Report; by: string;
           }}
           columns={{
             ...(by === "job" && { Name: (r: Row) => (r.kind === "job" ? r.name : `${r.kind} ${r.name}`) }),
-            ...(by !== "user" && { Project: project }),
+            ...(by !== "user" && { Project: projectName }),
             ...(by !== "project" && { User: (r: Row) => userName(r.user) || "(none)" }),
             ...Object.fromEntries(cells),
           }}

@@ -10,6 +10,9 @@ export const resultUrl = (id: string) => `/history/jobs/${encodeURIComponent(id)
 export const userName = (user?: Api<"Author">) =>
   user?.id.startsWith("token:") ? `token ${user.name}` : (user?.name ?? "");
 
+export const projectName = (row: { namespace: string; namespace_deleted: boolean }) =>
+  (row.namespace || "(cluster)") + (row.namespace_deleted ? " (deleted)" : "");
+
 /** TextFilter edits a parameter of the URL. */
 export function TextFilter({ param, label }: { param: string; label: string }) {
   const [value, set] = useParam(param);

@@ -1,11 +1,13 @@
 import { Link } from "wouter";
 import { polled, useQuery } from "../api/client";
 import type { Api } from "../api/types";
+import { useCan } from "../auth/session";
 import { Badge, Card, Meter, Page, toneOf } from "../components/layout";
 import { Empty, Load } from "../components/Load";
 import { byId, Table } from "../components/Table";
 import { count, num, percent, plural, ratio, resources } from "../format";
 import { jobUrl, nodeUrl, useParam } from "../routes";
+import { CapacityLine } from "./capacity/Capacity";
 import { states } from "./job/Health";
 import { healthOptions } from "./job/Jobs";
 import { Problems } from "./Problems";
@@ -19,6 +21,7 @@ export function Overview() {
     <Page title="Overview">
       <Setup />
       <Problems />
+      {useCan()("read", "*") && <CapacityLine />}
       <Load query={fleet}>
         {(data) => (
           <>
@@ -50,6 +53,9 @@ function Capacity({ fleet }: { fleet: Fleet }) {
   );
 }
 
+const closedState = (n: Api<"NodeSummary">) =>
+  n.status === "asleep" ? "asleep" : n.draining ? "draining" : "ineligible";
+
 function HeatMap({ fleet }: { fleet: Fleet }) {
   const [chosen, choose] = useParam("resource", "CPU");
   const { key } = resources.find((r) => r.name === chosen) ?? resources[0];
@@ -59,8 +65,9 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
     </button>
   ));
   const statuses = Object.entries(fleet.nodes).map(([status, n]) => `${count(n)} ${status}`);
-  const params = { query: { filter: 'eligibility == "ineligible"', page_size: 10_000 } };
+  const params = { query: { filter: 'eligibility == "ineligible" or status == "asleep"', page_size: 10_000 } };
   const closed = useQuery("get", "/v1/fleet/nodes", { params }, healthOptions).data?.nodes ?? [];
+  const ineligible = closed.filter((n) => n.status !== "asleep").length;
   const perTile = fleet.ranges[0]?.nodes ?? 0;
   const named = fleet.ranges.length <= 48 && perTile === 1; // these tiles stay pale enough for their text
   return (
@@ -72,7 +79,7 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
           const absent = num(range.capacity?.[key]) === 0;
           const name = range.nodes > 1 ? `${range.first_name} to ${range.last_name}` : range.first_name;
           const own = range.nodes === 1 && closed.find((n) => n.id === range.first_id);
-          const state = own ? (own.draining ? "draining" : "ineligible") : absent ? "none" : percent(load);
+          const state = own ? closedState(own) : absent ? "none" : percent(load);
           const label = `${name}: ${named && range.unreachable ? "unreachable" : state}${!named && range.unreachable ? `, ${range.unreachable} unreachable` : ""}`;
           const href =
             range.nodes > 1 ? `/nodes?${new URLSearchParams({ from: range.first_name })}` : nodeUrl(range.first_id);
@@ -94,7 +101,7 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
       </div>
       <small>
         Nodes: {statuses.join(", ") || "none"}.{" "}
-        {closed.length > 0 && `Drained, draining or ineligible for new work: ${count(closed.length)}. `}
+        {ineligible > 0 && `Drained, draining or ineligible for new work: ${count(ineligible)}. `}
         {plural(fleet.allocs, "allocation")}. Each tile is {plural(perTile, "node")}; a stronger colour is more
         allocated, and a red outline marks unreachable nodes.
       </small>

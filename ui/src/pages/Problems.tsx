@@ -1,20 +1,23 @@
 import { Link } from "wouter";
 import { polled, useQuery } from "../api/client";
 import type { Api } from "../api/types";
+import { useCan } from "../auth/session";
 import { Badge, Card, Page } from "../components/layout";
 import { useNamespace } from "../components/lists";
 import { Advice, Load } from "../components/Load";
 import { byId, Table } from "../components/Table";
 import { count, time } from "../format";
 import { jobUrl, kindUrl, machineUrl, packUrl, resourceUrl, vmUrl, volumeUrl } from "../routes";
-import { useKinds } from "./resource/kind";
+import { needOf, useKinds } from "./resource/kind";
 
 type Problem = Api<"HealthProblem">;
+
+type Subject = Pick<Problem, "kind" | "namespace" | "name">;
 
 const shown = 50;
 
 /** pages has the objects whose page is not that of a resource. */
-const pages: Record<string, ((p: Problem) => string) | undefined> = {
+const pages: Record<string, ((p: Subject) => string) | undefined> = {
   job: (p) => jobUrl(p.namespace, p.name),
   machine: (p) => machineUrl(p.name),
   namespace: () => "/backups",
@@ -25,6 +28,14 @@ const pages: Record<string, ((p: Problem) => string) | undefined> = {
   vm: (p) => (p.name.includes("/") ? "/backups" : vmUrl(p.namespace, p.name)),
   volume: (p) => volumeUrl(p.namespace, p.name),
 };
+
+/** useObjectUrl returns a function that finds the page of an object, or returns false if the user has none. */
+export function useObjectUrl() {
+  const [can, kinds] = [useCan(), useKinds().data?.kinds ?? []];
+  const readable = (p: Subject) =>
+    kinds.some((k) => k.name === p.kind && can(...needOf(k.read_capability, p.namespace)));
+  return (p: Subject) => pages[p.kind]?.(p) ?? (readable(p) && resourceUrl(p));
+}
 
 /** showCommand returns the command that shows no more than the page of a problem's object. */
 function showCommand({ kind, namespace, name }: Problem) {
@@ -57,8 +68,7 @@ export function Problems({ namespace = "*" }: { namespace?: string }) {
   const server = useQuery("get", "/v1/health", {}, { ...polled(5000), retry: false });
   const stale = server.isError || server.data?.healthy === false;
   const query = useQuery("get", "/v1/problems", { params: { query: { namespace, stale } } }, polled(5000));
-  const kinds = useKinds().data?.kinds ?? [];
-  const hrefOf = (p: Problem) => pages[p.kind]?.(p) ?? (kinds.some((k) => k.name === p.kind) && resourceUrl(p));
+  const hrefOf = useObjectUrl();
   const actions = (
     <>
       <Link className="button" href={kindUrl("notification")}>

@@ -1,10 +1,13 @@
 import { useContext } from "react";
-import { CallerContext, useCan } from "../auth/session";
+import { CallerContext, seesCluster, useCan } from "../auth/session";
 import { needOf, useKinds } from "../pages/resource/kind";
 import { kindUrl } from "../routes";
 
 /** Entry is a page and the capability that it needs. The list of a kind needs the one that the kind declares. */
 type Entry = [name: string, path: string, capability?: string];
+
+/** wholeCluster stands for the capabilities of seesCluster. */
+const wholeCluster = "(whole cluster)";
 
 /** The section without a title is always shown. Kinds that are not listed are under "All resources". */
 const menu: Record<string, Entry[]> = {
@@ -19,6 +22,7 @@ const menu: Record<string, Entry[]> = {
     ["Packs", "/packs", "read"],
     ["Allocations", "/allocs", "read"],
     ["Queue", "/queue", "read"],
+    ["Time shares", kindUrl("time_share")],
     ["Topology", "/topology", "read"],
     ["Images", "/images", "read"],
     ["Variables", "/variables", "secret-read"],
@@ -45,6 +49,7 @@ const menu: Record<string, Entry[]> = {
   ],
   Monitoring: [
     ["Problems", "/problems", "read"],
+    ["Capacity", "/capacity", "read"],
     ["History", "/history"],
     ["Usage", "/usage"],
     ["Quotas", "/quotas", "read"],
@@ -56,7 +61,9 @@ const menu: Record<string, Entry[]> = {
     ["Nodes", "/nodes", "cluster-read"],
     ["Machines", "/machines", "cluster-read"],
     ["Node pools", kindUrl("node_pool")],
+    ["Power", "/power", wholeCluster],
     ["Scheduling", "/scheduling", "cluster-read"],
+    ["Replay", "/replay", wholeCluster],
     ["Checks", kindUrl("cluster_check")],
     ["Maintenance", kindUrl("maintenance")],
     ["Rebalancing", kindUrl("rebalance_policy")],
@@ -93,6 +100,7 @@ export function useMenu(): [title: string, entries: Entry[]][] {
   const hasAccount = Boolean(useContext(CallerContext)?.token?.login);
   const allowed = ([, href, capability]: Entry) => {
     if (href === "/account") return hasAccount;
+    if (capability === wholeCluster) return seesCluster(can);
     if (!href.startsWith(kindUrl(""))) return !capability || can(...needOf(capability, "*"));
     return kinds?.some((kind) => kindUrl(kind.name) === href && can(...needOf(kind.read_capability, "*")));
   };

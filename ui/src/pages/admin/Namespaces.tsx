@@ -8,48 +8,13 @@ import { Page } from "../../components/layout";
 import { listOptions, NoRows, Pager, Search, useList } from "../../components/lists";
 import { Load } from "../../components/Load";
 import { byName, Table } from "../../components/Table";
-import { count, mib, milli, num } from "../../format";
+import { num } from "../../format";
+import { amounts, devicesOf, QuotaFields, quotaOf } from "./quota";
 
 type Namespace = Api<"Namespace">;
 type Deletion = { name: string; remnants: Api<"NamespaceRemnant">[] };
 
 const need = ["cluster-write"] as const;
-
-/** amounts are the fields of a quota, with the stored units per unit of the form. */
-const amounts = [
-  { key: "cpu_milli", label: "CPU threads", scale: 1000, format: (n?: string) => `${milli(n)} CPU` },
-  { key: "memory_mib", label: "Memory (MiB)", scale: 1, format: (n?: string) => `${mib(n)} memory` },
-  { key: "disk_mib", label: "Disk (MiB)", scale: 1, format: (n?: string) => `${mib(n)} disk` },
-  { key: "storage_mib", label: "Volumes (MiB)", scale: 1, format: (n?: string) => `${mib(n)} of volumes` },
-  { key: "allocs", label: "Allocations", scale: 1, format: (n?: string) => `${count(n)} allocations` },
-  {
-    key: "best_effort_cpu_milli",
-    label: "Best-effort CPU",
-    scale: 1000,
-    format: (n?: string) => `${milli(n)} best-effort CPU`,
-  },
-  {
-    key: "best_effort_memory_mib",
-    label: "Best-effort memory (MiB)",
-    scale: 1,
-    format: (n?: string) => `${mib(n)} best-effort memory`,
-  },
-] as const;
-
-const devicesOf = (quota?: Api<"Quota">) =>
-  Object.entries(quota?.devices_milli ?? {}).map(([kind, amount]) => `${kind}=${num(amount) / 1000}`);
-
-function quotaOf(form: Form, stored?: Api<"Quota">) {
-  const shown = amounts.map(({ key, scale }) => [key, String(Math.round(Number(form(key)) * scale))] as const);
-  const limits = { ...stored, ...Object.fromEntries(shown) };
-  const devices = listOf(form("devices")).map((item) => {
-    const [, kind, amount] = /^(.+)=(\d+(?:\.\d{1,3})?)$/.exec(item) ?? [];
-    if (!kind) throw new Error(`The device quota ${item} is not of the form KIND=COUNT, such as gpu=4.`);
-    return [kind, String(Math.round(Number(amount) * 1000))] as const;
-  });
-  if (devices.length === 0 && !Object.values(limits).some((amount) => Number(amount) > 0)) return undefined;
-  return { ...limits, devices_milli: Object.fromEntries(devices) };
-}
 
 /** save keeps the fields that the form does not show. The API has no check-and-set for namespaces. */
 async function save(form: Form, stored?: Namespace) {
@@ -171,30 +136,11 @@ function Actions({ namespace, onDelete }: { namespace: Namespace; onDelete: (del
 }
 
 function Fields({ namespace: n }: { namespace?: Namespace }) {
-  const share = n?.default_quota?.share_percent;
-  const omitted = share ? `${share}% of the cluster` : "The default quota";
   return (
     <>
       <Field label="Description" name="description" defaultValue={n?.description} />
       <div className="tiles">
-        {amounts.map(({ key, label, scale }) => (
-          <Field
-            key={key}
-            label={label}
-            name={key}
-            type="number"
-            min={0}
-            step={1 / scale}
-            placeholder={key.startsWith("best_effort") ? "As for other work" : omitted}
-            defaultValue={num(n?.quota?.[key]) / scale || ""}
-          />
-        ))}
-        <Field
-          label="Devices"
-          name="devices"
-          placeholder="gpu=4, vf=16"
-          defaultValue={devicesOf(n?.quota).join(", ")}
-        />
+        <QuotaFields namespace={n} />
         <Field
           label="Fair-share weight"
           name="weight"

@@ -12,6 +12,15 @@ export function Explanation({ outcome }: { outcome: Api<"GroupOutcome"> }) {
   if (!why) return null;
   return (
     <Card title={`${plural(outcome.wanted - outcome.placed, "instance")} of ${outcome.group} cannot be placed`}>
+      <Obstacles why={why} />
+    </Card>
+  );
+}
+
+/** Obstacles shows what an instance needs, which checks reject the nodes, and what the closest nodes lack. */
+export function Obstacles({ why }: { why: Api<"Explanation"> }) {
+  return (
+    <div className="stack">
       <Facts
         facts={{
           "Needs per instance": why.needs,
@@ -57,6 +66,6 @@ export function Explanation({ outcome }: { outcome: Api<"GroupOutcome"> }) {
           </ul>
         </div>
       )}
-    </Card>
+    </div>
   );
 }

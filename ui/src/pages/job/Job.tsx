@@ -20,6 +20,7 @@ import { Rollout } from "./Rollout";
 import { Recommendations, Scaling } from "./Scaling";
 import { Session } from "./Session";
 import { SpecEditor } from "./SpecEditor";
+import { timeShareLinks } from "./TimeShare";
 import { Versions } from "./Versions";
 
 export function Job({ namespace, name, tab }: { namespace: string; name: string; tab?: string }) {
@@ -57,6 +58,7 @@ export function Job({ namespace, name, tab }: { namespace: string; name: string;
                 "Idle GPUs": job.idle_gpus && idleText(job.idle_gpus),
                 "Next run": time(status.next_scheduled),
                 Owner: job.owner && <Link href={ownerUrl(job.namespace, job.owner)}>{job.owner}</Link>,
+                "Time share": timeShareLinks(job),
                 Parent: job.parent && <Link href={jobUrl(job.namespace, job.parent)}>{job.parent}</Link>,
                 "Depends on":
                   job.depends_on.length > 0 &&

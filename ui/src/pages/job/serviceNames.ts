@@ -1,10 +1,24 @@
 // Jobs that declare the same service share its traffic, so the container form chooses the name with care.
+import type { Api } from "../../api/types";
 
 /** ServiceUse is another job that declares a service, or a load balancer that routes to it. */
 export interface ServiceUse {
   service: string;
   kind: "job" | "load_balancer";
   name: string;
+}
+
+/**
+ * usesByOthers returns the uses of services by load balancers' routes, and by all jobs but one. It omits the services
+ * that this job already has, so that its next version keeps them.
+ */
+export function usesByOthers(except: string, jobs: Api<"JobSummary">[], routes: ServiceUse[]): ServiceUse[] {
+  const names = new Set(jobs.map((job) => job.name));
+  const declared = jobs
+    .filter((job) => job.name !== except && !job.purged && !names.has(job.parent)) // a run has its parent's services
+    .flatMap(({ name, services }) => services.map((service): ServiceUse => ({ service, kind: "job", name })));
+  const own = jobs.find((job) => job.name === except)?.services ?? [];
+  return [...routes, ...declared].filter((use) => !own.includes(use.service));
 }
 
 const maxLabel = 63;

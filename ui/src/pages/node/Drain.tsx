@@ -1,8 +1,9 @@
 import { Link } from "wouter";
-import { api, useQuery } from "../../api/client";
+import { api, onDemand, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
 import { Action, Field } from "../../components/Action";
 import { Card, Facts, Meter } from "../../components/layout";
+import { ErrorBox, Warnings } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { allocName, instant, plural, time } from "../../format";
 import { jobUrl } from "../../routes";
@@ -49,6 +50,7 @@ export function DrainActions({ node, allocs }: { node: Api<"Node">; allocs: Api<
           This moves {plural(allocs.length, "allocation")} to other nodes{names && `: ${names}`}. Tasks that cannot
           migrate live are restarted and lose their memory and non-persistent files.
         </p>
+        <Prediction id={node.id} />
         <Field
           label="Stop the remaining allocations after (minutes; empty: wait)"
           name="minutes"
@@ -59,6 +61,28 @@ export function DrainActions({ node, allocs }: { node: Api<"Node">; allocs: Api<
         <Field label="Keep system jobs running" name="system" type="checkbox" />
       </Action>
     </>
+  );
+}
+
+/** Prediction shows the harm that a drain would do. A drain does not wait for it, and its failure blocks nothing. */
+function Prediction({ id }: { id: string }) {
+  const params = { path: { node_id: id } };
+  const { data, error } = useQuery("get", "/v1/nodes/{node_id}/drain/plan", { params }, onDemand);
+  return (
+    <div className="stack" role="status">
+      {error ? (
+        <>
+          <p>It is unknown whether all work can move.</p>
+          <ErrorBox error={error} />
+        </>
+      ) : !data ? (
+        <p className="notice">Checking whether all work can move…</p>
+      ) : data.warnings.length > 0 ? (
+        <Warnings warnings={data.warnings} />
+      ) : (
+        <p className="notice good">All work can move, and the drain ends no failure margin.</p>
+      )}
+    </div>
   );
 }
 

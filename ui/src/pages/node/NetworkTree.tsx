@@ -1,6 +1,7 @@
 import { useState } from "react";
 import { Link } from "wouter";
 import { useQuery } from "../../api/client";
+import { useCan } from "../../auth/session";
 import { Badge, Card, Meter, Page } from "../../components/layout";
 import { Search, useNamespace } from "../../components/lists";
 import { Empty, Load } from "../../components/Load";
@@ -77,12 +78,19 @@ function Totals({ nodes }: { nodes: PlacedNode[] }) {
   );
 }
 
+/** Unavailable tells a sleeping node from a failed one, for users who can list the nodes. */
+function Unavailable({ id }: { id: string }) {
+  const params = { query: { filter: 'status == "asleep"', page_size: 10_000 } };
+  const { data } = useQuery("get", "/v1/fleet/nodes", { params }, { enabled: useCan()("cluster-read") });
+  return <Badge status={data?.nodes.some((n) => n.id === id) ? "asleep" : "unavailable"} />;
+}
+
 function NodeTile({ node }: { node: PlacedNode }) {
   const { gpus, free } = totalsOf([node]);
   return (
     <div className="place-node">
       <div>
-        <NodeLink id={node.id} name={node.name} /> {!node.available && <Badge status="unavailable" />}
+        <NodeLink id={node.id} name={node.name} /> {!node.available && <Unavailable id={node.id} />}
       </div>
       <small>{[node.pool, node.gpu_model, node.idle && "idle"].filter(Boolean).join(", ")}</small>
       {gpus > 0 && <Meter used={gpus - free} total={gpus} label={`${free} of ${gpus} GPUs free`} />}

@@ -1,6 +1,7 @@
 import { Link } from "wouter";
 import { polled, useQuery } from "../../api/client";
 import type { Api } from "../../api/types";
+import { useCan } from "../../auth/session";
 import { NodeHistory } from "../../components/History";
 import { Badge, Card, Facts, Page } from "../../components/layout";
 import { Empty, Load, Warnings } from "../../components/Load";
@@ -16,11 +17,19 @@ import { NodeIncidents } from "../fleet/Incidents";
 import { BestEffort } from "./BestEffort";
 import { DrainActions, DrainProgress } from "./Drain";
 import { holdersOf } from "./model";
+import { Overcommit, overcommittedOn } from "./Overcommit";
+import { PowerNotice, Wake } from "./Power";
 import { Topology } from "./Topology";
 import { Uplinks } from "./Uplinks";
 
 export function Node({ id }: { id: string }) {
-  const usage = useQuery("get", "/v1/nodes/{node_id}/usage", { params: { path: { node_id: id } } });
+  const usage = useQuery(
+    "get",
+    "/v1/nodes/{node_id}/usage",
+    { params: { path: { node_id: id } } },
+    // Measurements of memory cause no events.
+    { refetchInterval: ({ state }) => overcommittedOn(state.data) > 0 && 5000 },
+  );
   return <Load query={usage}>{(data) => data.node && <Details node={data.node} usage={data} />}</Load>;
 }
 
@@ -28,15 +37,27 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
   const taints = [...node.taints, ...node.operator_taints].map(
     (t) => `${t.key}${t.value && `=${t.value}`} (${t.effect})`,
   );
+  const can = useCan();
+  const [power, borrowed] = [node.hold?.power, Boolean(node.meta.loan)];
   const status = (
     <>
       <Badge status={node.status} />
-      {node.eligibility === "ineligible" && <Badge status="ineligible" />}
+      {power
+        ? power.phase !== "off" && <Badge status={power.phase} />
+        : node.eligibility === "ineligible" && <Badge status="ineligible" />}
+      {borrowed && <Badge status="borrowed" />}
       {node.hardware?.simulated && <Badge status="simulated" />}
     </>
   );
-  const actions = (
+  const actions = power ? (
+    <Wake id={node.id} state={power.phase} borrowed={borrowed} />
+  ) : (
     <>
+      {node.status === "ready" && !node.attributes["machine.id"] && can("read", "*") && (
+        <Link className="button" href={`/capacity?${new URLSearchParams({ namespace: "*", host: node.name })}`}>
+          If it fails
+        </Link>
+      )}
       {!node.attributes["machine.id"] && <CheckButton node={node.name} />}
       <DrainActions node={node} allocs={usage.allocs} />
     </>
@@ -55,9 +76,12 @@ function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }
         }}
       />
       <Warnings warnings={node.hardware?.warnings ?? []} />
-      {node.hold && <Hold hold={node.hold} />}
+      {node.hold && (power ? <PowerNotice owner={node.hold.owner} power={power} /> : <Hold hold={node.hold} />)}
       <Conditions node={node} />
-      {node.drain && <DrainProgress id={node.id} drain={node.drain} allocs={usage.allocs} />}
+      {node.drain && (!power || power.phase === "draining") && (
+        <DrainProgress id={node.id} drain={node.drain} allocs={usage.allocs} />
+      )}
+      <Overcommit usage={usage} />
       <Hardware node={node} usage={usage} />
       <Uplinks attributes={node.attributes} />
       <BestEffort offer={node.best_effort} allocs={usage.allocs} />

@@ -36,7 +36,7 @@ export function Nodes() {
     <Page title="Nodes" actions={<CheckButton />}>
       <div className="row">
         <Search label="Search by name, ID or pool" />
-        <Filter param="status" options={["ready", "initializing", "disconnected", "down"]} />
+        <Filter param="status" options={["ready", "initializing", "asleep", "disconnected", "down"]} />
         <Filter param="arch" options={["amd64", "arm64"]} />
         <Filter param="devices" options={["unhealthy"]} />
         {from && <button onClick={() => setFrom("")}>From {from} ✕</button>}
@@ -53,7 +53,9 @@ export function Nodes() {
                 Status: (n) => (
                   <div className="row tight">
                     <Badge status={n.status} />
-                    {n.eligibility === "ineligible" && <Badge status={n.draining ? "draining" : "ineligible"} />}
+                    {n.eligibility === "ineligible" && n.status !== "asleep" && (
+                      <Badge status={n.draining ? "draining" : "ineligible"} />
+                    )}
                     {n.simulated && <Badge status="simulated" />}
                     {n.unhealthy_devices > 0 && (
                       <span className="badge bad">{plural(n.unhealthy_devices, "unhealthy device")}</span>

@@ -12,6 +12,7 @@ import { LoadBalancer } from "../balancer/LoadBalancer";
 import { ClusterCheck } from "../fleet/ClusterCheck";
 import { Maintenance } from "../fleet/Maintenance";
 import { Rebalancing } from "../fleet/Rebalancing";
+import { TimeShare } from "../job/TimeShare";
 import { Ceph } from "../volume/Ceph";
 import { Replication } from "../volume/Replication";
 import { needOf, stateOf, type Kind } from "./kind";
@@ -38,6 +39,7 @@ const views: Record<string, ComponentType<{ resource: Api<"Resource"> }> | undef
   notification: Notification,
   rebalance_policy: Rebalancing,
   replication: Replication,
+  time_share: TimeShare,
 };
 
 /** undeletable returns why the server would refuse to delete a resource, or false. */

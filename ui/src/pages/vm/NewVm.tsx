@@ -1,5 +1,5 @@
 import { useMutation } from "@tanstack/react-query";
-import { useContext, useState, type ReactNode } from "react";
+import { useContext, useState } from "react";
 import { Link, useLocation } from "wouter";
 import { result, useQuery } from "../../api/client";
 import { CallerContext, useCan } from "../../auth/session";
@@ -8,6 +8,7 @@ import { Card, Page } from "../../components/layout";
 import { Empty, ErrorBox, Load, Warnings } from "../../components/Load";
 import { NamespaceChoice, useNamespaceChoice, useWorkloadDefaults, type Namespaces } from "../../components/namespace";
 import { useProgress } from "../../components/progress";
+import { Rows } from "../../components/Rows";
 import { vmUrl } from "../../routes";
 import { useCloudImages } from "../CloudImages";
 import { WithPublicAddress } from "./ClosedAddress";
@@ -63,7 +64,7 @@ function specOf(form: Form, keys: string[]) {
   };
   const texts = ["image", "iso", "driver_iso", "os", "firmware", "user", "user_data"];
   const flags = ["public_ip", "tpm", "protected"];
-  return withoutDefaults({
+  const spec = withoutDefaults({
     ...Object.fromEntries(texts.map((name) => [name, form(name)])),
     ...Object.fromEntries(flags.map((name) => [name, Boolean(form(name))])),
     ...sizeFrom(form),
@@ -80,6 +81,7 @@ function specOf(form: Form, keys: string[]) {
     networks: form.all("network").map((at) => networkFrom(form, at)),
     ssh_keys: keys,
   });
+  return form("balloon") ? { ...spec, balloon: form("balloon") === "yes" } : spec;
 }
 
 function VmForm({ choice }: { choice: Namespaces }) {
@@ -154,6 +156,11 @@ function VmForm({ choice }: { choice: Namespaces }) {
               options={{ "": "Default", bios: "BIOS", uefi: "UEFI", "secure-boot": "UEFI with Secure Boot" }}
             />
             <Field label="GPUs" name="gpus" type="number" min={1} max={64} placeholder="Those of the size" />
+            <Choice
+              label="Memory balloon"
+              name="balloon"
+              options={{ "": "If the pool overcommits memory", yes: "Yes", no: "No" }}
+            />
           </div>
           <Field label="Add a TPM" name="tpm" type="checkbox" />
           <Field label="Protect from deletion" name="protected" type="checkbox" />
@@ -205,44 +212,6 @@ function Source({ namespace }: { namespace: string }) {
       <small>
         Upload your own on the <Link href={`/images?${new URLSearchParams({ namespace })}`}>Images</Link> page.
       </small>
-    </>
-  );
-}
-
-interface RowsProps {
-  /** name is that of the fields that hold the rows' prefixes. */
-  name: string;
-  noun: string;
-  initial: number;
-  children: (prefix: string) => ReactNode;
-}
-
-/** Rows repeats a group of fields. */
-function Rows({ name, noun, initial, children }: RowsProps) {
-  const [ids, setIds] = useState(Array.from({ length: initial }, (_, i) => i));
-  return (
-    <>
-      {ids.map((id, i) => (
-        <fieldset key={id} className="stack">
-          <legend>
-            {noun} {i + 1}
-          </legend>
-          <input type="hidden" name={name} value={`${name}${id}.`} />
-          {children(`${name}${id}.`)}
-          {ids.length > initial && (
-            <div className="row">
-              <button type="button" onClick={() => setIds(ids.filter((other) => other !== id))}>
-                Remove
-              </button>
-            </div>
-          )}
-        </fieldset>
-      ))}
-      <div className="row">
-        <button type="button" onClick={() => setIds([...ids, (ids.at(-1) ?? 0) + 1])}>
-          Add a {noun.toLowerCase()}
-        </button>
-      </div>
     </>
   );
 }

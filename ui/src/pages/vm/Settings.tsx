@@ -26,6 +26,7 @@ import {
   useResources,
   useRouters,
 } from "./fields";
+import { describeMemory } from "./memory";
 import { allocOf, fromGib, jobOf, restoring, sizeOf, type VmInfo, type VmProps } from "./model";
 
 /** Settings shows a VM's definition, with the actions that change it. */
@@ -40,7 +41,15 @@ export const Settings = ({ vm }: VmProps) => (
   </>
 );
 
+/** useResource returns the resource of a VM that is not part of a job. */
+function useResource({ kind, name, namespace }: VmInfo) {
+  const params = { path: { kind: "vm", name }, query: { namespace } };
+  return useQuery("get", "/v1/resources/{kind}/{name}", { params }, { enabled: kind === "vm" }).data;
+}
+
 function Hardware({ vm }: VmProps) {
+  const resource = useResource(vm);
+  const { balloon } = (resource?.resolved ?? {}) as { balloon?: boolean };
   const actions = (
     <>
       <EditAction vm={vm} label="Resize" title={`Resize ${vm.name}`} change={(form) => sizeFrom(form, vm)}>
@@ -55,12 +64,26 @@ function Hardware({ vm }: VmProps) {
         <IsoFields vm={vm} />
       </EditAction>
       {vm.iso && <EditAction vm={vm} label="Eject" change={() => ({ iso: "" })} />}
+      {resource && (
+        <EditAction
+          vm={vm}
+          label={balloon ? "Disable balloon" : "Enable balloon"}
+          change={() => ({ balloon: !balloon })}
+        />
+      )}
     </>
   );
   return (
     <Card title="Hardware" actions={actions}>
       <Facts
-        facts={{ Size: sizeOf(vm), "Operating system": vm.os, ISO: vm.iso || "none", "Declared power state": vm.power }}
+        facts={{
+          Size: sizeOf(vm),
+          Memory: describeMemory(vm),
+          "Memory balloon": resource && (balloon ? "yes" : "no"),
+          "Operating system": vm.os,
+          ISO: vm.iso || "none",
+          "Declared power state": vm.power,
+        }}
       />
     </Card>
   );
@@ -283,8 +306,7 @@ function Networks({ vm }: VmProps) {
   const { namespace } = vm;
   const networks = useResources("network", namespace);
   const routers = useRouters(namespace);
-  const params = { path: { kind: "vm", name: vm.name }, query: { namespace } };
-  const { data } = useQuery("get", "/v1/resources/{kind}/{name}", { params }, { enabled: vm.kind === "vm" });
+  const resource = useResource(vm);
   const others = networks.map(byName).filter((name) => !vm.networks.some((n) => n.name === name));
   const need = ["network", namespace] as const;
   const actions = (
@@ -345,7 +367,7 @@ function Networks({ vm }: VmProps) {
                 label="Disconnect"
                 tone="danger"
                 title={`Disconnect ${vm.name} from ${name}?`}
-                obstacle={disconnectObstacle(vm.networks.length, data?.spec)}
+                obstacle={disconnectObstacle(vm.networks.length, resource?.spec)}
                 change={() => ({ remove_networks: [name] })}
               >
                 <p>The VM loses its connections and addresses on this network.</p>

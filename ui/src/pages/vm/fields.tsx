@@ -66,12 +66,13 @@ export const GibField = (props: {
 /** custom cannot be the name of a size. */
 const custom = "(custom)";
 
-/** SizeFields offers the named sizes and a custom one. Without a VM, it also offers the server's default. */
-export function SizeFields({ vm }: { vm?: VmInfo }) {
+/** SizeFields offers the named sizes and a custom one. Without a VM or an initial size, it also offers the default. */
+export function SizeFields({ vm, initial }: { vm?: VmInfo; initial?: string }) {
   const sizes = useQuery("get", "/v1/vm-sizes").data?.sizes ?? [];
-  const [size, setSize] = useState(vm ? vm.size || custom : "");
+  const first = vm ? vm.size || custom : (initial ?? "");
+  const [size, setSize] = useState(first);
   const options = {
-    ...(vm ? vm.size && { [vm.size]: vm.size } : { "": "Default for the image" }),
+    ...(first !== custom && { [first]: first || "Default for the image" }),
     ...Object.fromEntries(sizes.map((s) => [s.name, `${s.name} (${describeSize(s.size!)})`])),
     [custom]: "Custom",
   };
