@@ -170,6 +170,10 @@ func TestPoolLosses(t *testing.T) {
 		"NFS elsewhere":      {spec: files("nfs", "192.0.2.10:/vms")},
 		"SMB":                {spec: files("cifs", "//h1/vms"), want: stops},
 		"an operator's own":  {spec: files("mounted", "/mnt/nas"), mounted: "192.0.2.1", want: stops},
+		"GlusterFS":          {spec: files("mounted", "/mnt/gv"), mounted: "h1:/gv", want: doubtful},
+		"Lustre":             {spec: files("mounted", "/mnt/fs"), mounted: "192.0.2.1@tcp:/fs", want: doubtful},
+		"CephFS":             {spec: files("cephfs", "192.0.2.1:3300,192.0.2.2:3300:/vms"), want: doubtful},
+		"CSI":                {spec: &berthv1.StoragePool{Csi: &berthv1.CSIPool{Parameters: map[string]string{"server": "192.0.2.1", "share": "/h4"}}}, want: doubtful},
 		"iSCSI":              {spec: &berthv1.StoragePool{Lvm: &berthv1.LVMPool{Targets: []string{"iscsi://192.0.2.1:3260/iqn.a"}}}, want: stops},
 		"a monitor of three": {spec: &berthv1.StoragePool{Rbd: &berthv1.RBDPool{Monitors: []string{"192.0.2.1:3300", "192.0.2.2", "192.0.2.3"}}}, want: doubtful},
 	} {

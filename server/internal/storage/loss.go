@@ -2,7 +2,7 @@ package storage
 
 import (
 	"fmt"
-	"net/url"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -58,38 +58,47 @@ func addLocalVolumes(view *state.View, l *feature.Loss) {
 type servedPool struct {
 	name    string
 	servers []string
+	// partial is set if the pool may have further servers.
+	partial bool
 	users   func() []string
 }
 
 func servedPoolOf(view *state.View, r *berthv1.Resource) servedPool {
 	spec := storagekind.StoragePool.Spec(r)
-	p := servedPool{name: r.GetName(), servers: spec.GetRbd().GetMonitors()}
-	for _, target := range slices.Concat(spec.GetLun().GetTargets(), spec.GetLvm().GetTargets()) {
-		if u, err := url.Parse(target); err == nil {
-			p.servers = append(p.servers, u.Host)
-		}
-	}
-	source := spec.GetFilesystem().GetSource()
-	switch hosts, _, _ := strings.Cut(source, ":/"); spec.GetFilesystem().GetType() {
-	case "nfs":
-		p.servers = []string{hosts}
-	case "cephfs":
-		p.servers = strings.Split(hosts, ",")
-	case "cifs":
-		host, _, _ := strings.Cut(strings.TrimPrefix(source, "//"), "/")
-		p.servers = []string{host}
-	}
+	p := servedPool{name: r.GetName(), partial: spec.GetCsi() != nil}
 	// The nodes know the address behind a DNS name, and behind a mount that an operator has created.
-	var mounted []string
+	var sources []string
 	for n := range view.NodesReportingPool(p.name, "") {
-		if address := n.GetAttributes()[failure.FileServerAttribute+p.name]; address != "" && !slices.Contains(mounted, address) {
-			mounted = append(mounted, address)
+		if source := n.GetAttributes()[failure.FileServerAttribute+p.name]; source != "" && !slices.Contains(sources, source) {
+			sources = append(sources, source)
 		}
 	}
-	if len(mounted) > 0 {
-		p.servers = mounted
+	switch files := spec.GetFilesystem(); {
+	case files.GetType() == "mounted": // the source of a cluster filesystem names only the servers that a client asks first
+		p.partial = slices.ContainsFunc(sources, func(source string) bool { return strings.Contains(source, ":/") })
+	case len(sources) == 0:
+		sources = slices.Concat(spec.GetRbd().GetMonitors(), spec.GetLun().GetTargets(), spec.GetLvm().GetTargets(),
+			slices.Sorted(maps.Values(spec.GetCsi().GetParameters())), []string{files.GetSource()})
 	}
+	p.servers = hostsIn(strings.Join(sources, ","))
 	return p
+}
+
+// hostsIn returns the hosts, with their ports, in a list of addresses, URLs and mount sources such as "HOST:/PATH",
+// "//HOST/SHARE" and "HOST@NETWORK:/NAME".
+func hostsIn(list string) (hosts []string) {
+	for item := range strings.SplitSeq(list, ",") {
+		if _, rest, isURL := strings.Cut(item, "//"); isURL {
+			item = rest
+		}
+		if end := strings.IndexAny(item, "/@"); end >= 0 {
+			item = strings.TrimSuffix(item[:end], ":")
+		}
+		if item != "" {
+			hosts = append(hosts, item)
+		}
+	}
+	return hosts
 }
 
 func (p servedPool) addImpact(l *feature.Loss) {
@@ -104,6 +113,8 @@ func (p servedPool) addImpact(l *feature.Loss) {
 	switch {
 	case len(p.users()) == 0:
 		impact.Verdict, impact.Summary = failure.Survives, "storage pool "+p.name+" has no volumes to lose"
+	case p.partial:
+		impact.Verdict, impact.Summary, impact.Remedy = failure.Unknown, "storage pool "+p.name+" may stop", "check that other servers can take over"
 	case !slices.ContainsFunc(p.servers, func(address string) bool { return !l.Reaches(address) }):
 		impact.Verdict, impact.Summary = failure.Fails, "storage pool "+p.name+" stops"
 	default: // nothing shows whether the others serve the same data

@@ -9,7 +9,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 )
 
-// FileServer returns the address of the NFS or SMB server from which the pool is mounted, or "".
+// FileServer returns the address of the NFS or SMB server from which the pool is mounted, the source of a cluster
+// filesystem, or "".
 func (b *Backend) FileServer(ctx context.Context) string {
 	root, err := b.Root(ctx)
 	if err != nil {
@@ -19,7 +20,8 @@ func (b *Backend) FileServer(ctx context.Context) string {
 	return serverOf(mount)
 }
 
-// serverOf returns the address that the kernel's NFS or SMB client uses for a mount, which may be nil.
+// serverOf returns the address that the kernel's NFS or SMB client uses for a mount, or else a source that names
+// hosts, as those of GlusterFS, Lustre and CephFS do. mount may be nil.
 func serverOf(mount *mountinfo.Info) string {
 	if mount == nil {
 		return ""
@@ -28,6 +30,9 @@ func serverOf(mount *mountinfo.Info) string {
 		if address, ok := strings.CutPrefix(option, "addr="); ok {
 			return address
 		}
+	}
+	if strings.Contains(mount.Source, ":/") {
+		return mount.Source
 	}
 	return ""
 }

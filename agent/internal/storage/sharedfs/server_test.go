@@ -16,4 +16,9 @@ func TestServerOf(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", options, got, want)
 		}
 	}
+	for source, want := range map[string]string{"h1:/gv": "h1:/gv", "/dev/sdb": ""} {
+		if got := serverOf(&mountinfo.Info{Source: source}); got != want {
+			t.Errorf("%s: got %q, want %q", source, got, want)
+		}
+	}
 }
