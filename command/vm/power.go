@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
@@ -64,7 +66,9 @@ func (s Subject) powerCommand(a *cli.App, p powerVerb) *cobra.Command {
 }
 
 func orderPower(ctx context.Context, a *cli.App, c *client.Client, p powerVerb, req *berthv1.PowerAllocRequest, detach bool) error {
-	alloc, err := c.Allocs.PowerAlloc(ctx, req)
+	var header metadata.MD
+	alloc, err := c.Allocs.PowerAlloc(ctx, req, grpc.Header(&header))
+	a.Warn(header.Get("berth-warning"))
 	verb := p.doing
 	if err == nil && !detach {
 		verb = p.done

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -68,6 +71,76 @@ func TestGrowthAndDrainsWarnOfTheMargin(t *testing.T) {
 		scale(6, true)
 		planDrain("job default/web, group g: no other node has enough free capacity", true)
 		scale(5, false)
+	})
+}
+
+// The call goes through each server, so a follower must pass the warning on.
+func TestStartingAVMWarnsOfTheMargin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 2)
+		defer c.close()
+		vm := largeVM("vm")
+		need(vm, 1500)
+		c.register(vm)
+		c.register(halfHost("web", 2))
+		for name, conn := range c.user {
+			c.awaitPower("vm", "", nil)
+			c.power("vm", "stop")
+			stopped := c.awaitPower("vm", berthv1.PowerStopped, (*berthv1.Alloc).Stopped)
+			var header metadata.MD
+			_, err := berthv1.NewAllocServiceClient(conn).PowerAlloc(t.Context(), &berthv1.PowerAllocRequest{AllocId: stopped.GetId(), Action: "start"}, grpc.Header(&header))
+			if err != nil || !strings.Contains(strings.Join(header.Get("berth-warning"), ""), lacksMargin) {
+				t.Errorf("through %s: %v, %v", name, header, err)
+			}
+		}
+	})
+}
+
+// berth apply and packs plan their jobs in a rehearsal. Each of these fits, and the third takes the margin.
+func TestARehearsalAddsUpItsJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 2)
+		defer c.close()
+		stream, err := berthv1.NewResourceServiceClient(c.user["s1"]).Rehearse(t.Context())
+		for i := 0; i < 3 && err == nil; i++ {
+			request, _ := proto.Marshal(&berthv1.PlanJobRequest{Job: halfHost(fmt.Sprint("web", i), 1)})
+			_ = stream.Send(&berthv1.RehearseRequest{Method: berthv1.JobService_PlanJob_FullMethodName, Request: request}) // Recv returns the error
+			var reply *berthv1.RehearseResponse
+			plan := &berthv1.PlanJobResponse{}
+			if reply, err = stream.Recv(); err == nil {
+				err = proto.Unmarshal(reply.GetResponse(), plan)
+			}
+			if strings.Contains(strings.Join(plan.GetWarnings(), ""), lacksMargin) != (i == 2) || reply.GetProblem() != nil {
+				t.Errorf("job %d: warnings %q, problem %v", i, plan.GetWarnings(), reply.GetProblem())
+			}
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = stream.CloseSend()
+	})
+}
+
+// A host runs one large instance, so the margin is the capacity that the resting side has released.
+func TestATimeShareKeepsTheMarginOfItsActiveSide(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 2)
+		defer c.close()
+		c.register(large("shop", "a"))
+		c.register(large("indexer", "a"))
+		time.Sleep(5 * time.Second)
+		if err := c.setTimeShare("office", &berthv1.TimeShare{Sides: []*berthv1.TimeShareSide{{Name: "day", Jobs: []string{"shop"}}, {Name: "night", Jobs: []string{"indexer"}}}}); err != nil {
+			t.Fatal(err)
+		}
+		c.wantTurn(time.Minute, "day", "")
+		c.keepMargin()
+		if _, err := c.jobService().RegisterJob(t.Context(), &berthv1.RegisterJobRequest{Job: large("indexer", "b")}); err != nil {
+			t.Errorf("a new release of the resting side: %v", err)
+		}
+		time.Sleep(time.Minute)
+		if _, err := c.jobService().RegisterJob(t.Context(), &berthv1.RegisterJobRequest{Job: large("more", "a")}); err == nil || !strings.Contains(err.Error(), lacksMargin) {
+			t.Errorf("a job in the place of the resting side: %v", err)
+		}
 	})
 }
 

@@ -2,9 +2,7 @@ package fleet
 
 import (
 	"context"
-	"slices"
 
-	"github.com/berthd/berth/internal/fleet/failure"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -26,16 +24,8 @@ func (a *Service) hostRisk(ctx context.Context, node *berthv1.Node) string {
 	if len(held) == 0 {
 		return ""
 	}
-	sim := a.Capacity.Simulate(ctx, view)
-	alone := sim.Stop(node.GetId()) // no wait would avoid these
-	sim.SetStopped(held...)
-	for _, impact := range sim.Stop(node.GetId()) {
-		same := func(x *berthv1.FailureImpact) bool {
-			return x.GetVerdict() == failure.Fails && x.GetKind() == impact.GetKind() && x.GetNamespace() == impact.GetNamespace() && x.GetName() == impact.GetName()
-		}
-		if impact.GetVerdict() == failure.Fails && impact.GetCause() == failure.Network && !slices.ContainsFunc(alone, same) {
-			return "while other hosts are held, " + impact.GetSummary() + " without " + node.GetName()
-		}
+	if impact := a.Capacity.Simulate(ctx, view).NetworkRisk(node.GetId(), held); impact != nil {
+		return "while other hosts are held, " + impact.GetSummary() + " without " + node.GetName()
 	}
 	return ""
 }

@@ -25,6 +25,11 @@ const (
 
 // PowerAlloc stores a VM's desired power state. The agent and the plan loop act on it.
 func (s allocService) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocRequest) (*berthv1.Alloc, error) {
+	return s.power(ctx, q, false)
+}
+
+// power implements PowerAlloc. repeats is set for a controller, which asks again after a refusal.
+func (s allocService) power(ctx context.Context, q *berthv1.PowerAllocRequest, repeats bool) (*berthv1.Alloc, error) {
 	view := s.a.store.View()
 	a, err := rpc.Allocs.Find(view, q.GetAllocId())
 	if err != nil {
@@ -42,8 +47,12 @@ func (s allocService) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocReque
 		return a, nil
 	}
 	if q.GetAction() == berthv1.PowerStart {
-		if err := s.a.features.Fleet.Margin.AdmitStart(ctx, a); err != nil {
+		warning, err := s.a.features.Fleet.Margin.AdmitStart(ctx, a, repeats)
+		if err != nil {
 			return nil, err
+		}
+		if warning != "" {
+			rpc.SetHeader(ctx, HeaderWarning, warning)
 		}
 	}
 	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {

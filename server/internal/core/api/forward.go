@@ -85,8 +85,10 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 			if err := conn.Invoke(outgoing(ctx), m.name, req, reply, grpc.Header(&header)); err != nil {
 				return err
 			}
-			if index := header.Get(HeaderIndex); len(index) > 0 {
-				rpc.SetHeader(ctx, HeaderIndex, index[0])
+			for _, key := range []string{HeaderIndex, HeaderWarning} {
+				if values := header.Get(key); len(values) > 0 {
+					rpc.SetHeader(ctx, key, values[0])
+				}
 			}
 			resp = reply
 			return nil

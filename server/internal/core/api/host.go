@@ -129,7 +129,7 @@ func (c core) Queue(ctx context.Context) (*berthv1.Queue, error) {
 }
 
 func (c core) PowerAlloc(ctx context.Context, q *berthv1.PowerAllocRequest) error {
-	_, err := allocService{a: c.a}.PowerAlloc(ctx, q)
+	_, err := allocService{a: c.a}.power(ctx, q, true)
 	return err
 }
 

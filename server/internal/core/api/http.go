@@ -44,7 +44,7 @@ func (a *API) newGateway() (*gateway.Gateway, error) {
 		Start:   a.start,
 		Guard:   a.guardRoute,
 		OCI:     distribution.Handler(a.gatewayConn),
-		Headers: []string{HeaderIndex, HeaderKnownLeader, HeaderLastContact},
+		Headers: []string{HeaderIndex, HeaderKnownLeader, HeaderLastContact, HeaderWarning},
 		Routes: []gateway.Handwritten{
 			{Verb: http.MethodGet, Path: "/v1/metrics", Handler: metrics.ServeHTTP},
 			{Verb: http.MethodGet, Path: "/v1/prometheus/agents", Handler: a.serveTargets(agentTargets)},
@@ -80,4 +80,6 @@ const (
 	HeaderKnownLeader = "berth-known-leader"
 	// HeaderLastContact is the time since that server's last leader contact, in milliseconds.
 	HeaderLastContact = "berth-last-contact-ms"
+	// HeaderWarning is a warning about a call whose response has no field for one.
+	HeaderWarning = "berth-warning"
 )

@@ -56,7 +56,7 @@ func (s operatorService) CheckUpgrade(ctx context.Context, q *berthv1.CheckUpgra
 			in.Nodes = append(in.Nodes, n)
 		}
 	}
-	check := plan.NewCheck(view, in.Now)
+	check := s.a.features.Fleet.Capacity.Simulate(ctx, view).Placement()
 	for _, n := range check.Hosts() {
 		outcome, err := check.Drain(ctx, n.GetId())
 		if err != nil {

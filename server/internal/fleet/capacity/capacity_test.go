@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/berthd/berth/internal/fleet/failure"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
@@ -171,13 +174,65 @@ func TestHeadroom(t *testing.T) {
 	c := newCluster(t, 3)
 	c.run(jobOf("shop", "web", 2), "h1")
 	sim, sample := NewSimulation(c.View(), time.Now(), nil, nil), &feature.Sample{Job: jobOf("shop", "more", 2)}
-	room, err := sim.Headroom(t.Context(), sample)
+	room, err := sim.headroom(t.Context(), sample)
 	if err != nil || room.GetFits() != 5 || room.GetFitsWithMargin() != 3 || room.GetLimit().GetFailed()[0].GetCheck() != "memory" {
 		t.Errorf("got %v, %v", room, err)
 	}
 	sample.Space = &feature.SampleSpace{Copies: 2}
-	if room, err = sim.Headroom(t.Context(), sample); err != nil || room.GetFits() != 2 || room.GetFitsWithMargin() != 2 {
+	if room, err = sim.headroom(t.Context(), sample); err != nil || room.GetFits() != 2 || room.GetFitsWithMargin() != 2 {
 		t.Errorf("with little storage: got %v, %v", room, err)
+	}
+}
+
+func (c *cluster) setStatus(host string, status berthv1.Node_Status) {
+	n := proto.CloneOf(c.View().Node(host))
+	n.Status = status
+	c.update(func(tx *state.Tx) { tx.PutNode(n) })
+}
+
+func TestHeadroomIncludesSleepingHosts(t *testing.T) {
+	c := newCluster(t, 3)
+	c.setStatus("h3", berthv1.Node_asleep)
+	room, err := c.service(nil).GetHeadroom(t.Context(), &berthv1.GetHeadroomRequest{Namespace: "shop", Job: &berthv1.Job{Name: "more", Groups: runnable(1)}})
+	if err != nil || room.GetFits() != 6 || room.GetFitsWithMargin() != 4 || len(room.GetNotes()) != 1 {
+		t.Errorf("got %v, %v", room, err)
+	}
+}
+
+func TestHeadroomRefusesAHugeJob(t *testing.T) {
+	_, err := newCluster(t, 2).service(nil).GetHeadroom(t.Context(), &berthv1.GetHeadroomRequest{Namespace: "shop", Job: &berthv1.Job{Name: "huge", Groups: runnable(1_000_000)}})
+	if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), "1000000 instances") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// runnable returns a valid group whose instances need half a host.
+func runnable(count uint32) []*berthv1.Group {
+	config := &structpb.Struct{Fields: map[string]*structpb.Value{"command": structpb.NewStringValue("true")}}
+	return []*berthv1.Group{{
+		Name: "g", Count: &count, Tasks: []*berthv1.Task{{Name: "t", Driver: "exec", Config: config, Resources: &berthv1.Resources{CpuMilli: 100, MemoryMib: 2 << 10}}},
+	}}
+}
+
+func TestNetworkRisk(t *testing.T) {
+	gateways := func(ids ...string) []feature.LossSource {
+		return []feature.LossSource{{Prepare: func(*state.View) func(*feature.Loss) {
+			return func(l *feature.Loss) {
+				if slices.ContainsFunc(ids, l.Includes) && !slices.ContainsFunc(ids, l.Spares) {
+					l.Add(&berthv1.FailureImpact{Verdict: failure.Fails, Cause: failure.Network, Summary: "no gateway"})
+				}
+			}
+		}}}
+	}
+	for _, status := range []berthv1.Node_Status{berthv1.Node_ready, berthv1.Node_down} {
+		c := newCluster(t, 3)
+		c.setStatus("h1", status)
+		for ids, want := range map[string]bool{"h1 h2": true, "h2": false, "h1 h2 h3": false} {
+			sim := NewSimulation(c.View(), time.Now(), voters("s1"), gateways(strings.Fields(ids)...))
+			if got := sim.NetworkRisk("h2", []string{"h1"}); (got != nil) != want {
+				t.Errorf("the held h1 is %s, and the gateways are %s: %v", status, ids, got)
+			}
+		}
 	}
 }
 
@@ -207,7 +262,7 @@ func TestChecksFollowChangesAtALimitedPace(t *testing.T) {
 		if synctest.Sleep(time.Hour); checks < 10 || checks > int(busy/cost/costShare)+3 {
 			t.Errorf("a busy cluster was checked %d times", checks)
 		}
-		if latest, _ := s.Latest(); latest.Revision != c.Revision() {
+		if latest := s.newest(); latest.Revision != c.Revision() {
 			t.Errorf("the result is of revision %d, and the state of %d", latest.Revision, c.Revision())
 		}
 	})

@@ -62,7 +62,7 @@ func (s *Simulation) combine(d Domain, outcome *simulator.Outcome) *Failure {
 		f.NodeId, f.NodePool, f.Rack = d.Nodes[0].GetId(), d.Nodes[0].GetPool(), d.Nodes[0].Rack()
 	}
 	casualties := s.unreported(d, outcome.Casualties)
-	f.Impacts = slices.Concat(s.infrastructure(d, fates(outcome)), Describe(s.view, casualties, "restart"))
+	f.Impacts = slices.Concat(s.infrastructure(d, fates(outcome)), describe(s.view, casualties))
 	sortImpacts(f.Impacts)
 	f.Verdict = failure.Worst(f.GetImpacts())
 	f.count(outcome.Restarts, casualties)
@@ -155,9 +155,8 @@ func adviceFor(cause simulator.Cause) advice {
 	return advice{failure.Policy, "change the job's settings if it should move"}
 }
 
-// Describe returns an impact for each group and cause among the casualties that are expected to come back. verb is
-// what they cannot do, such as "restart".
-func Describe(view *state.View, casualties []simulator.Casualty, verb string) (impacts []*berthv1.FailureImpact) {
+// describe returns an impact for each group and cause among the casualties that are expected to come back.
+func describe(view *state.View, casualties []simulator.Casualty) (impacts []*berthv1.FailureImpact) {
 	type key struct {
 		namespace, job, group string
 		cause                 simulator.Cause
@@ -180,7 +179,7 @@ func Describe(view *state.View, casualties []simulator.Casualty, verb string) (i
 		found[k].Instances++
 	}
 	for _, x := range impacts {
-		x.Summary = fmt.Sprintf("%s %s/%s cannot %s", x.GetKind(), x.GetNamespace(), x.GetName(), verb)
+		x.Summary = fmt.Sprintf("%s %s/%s cannot restart", x.GetKind(), x.GetNamespace(), x.GetName())
 		if x.GetInstances() > 1 {
 			x.Summary += fmt.Sprintf(" %d instances", x.GetInstances())
 		}

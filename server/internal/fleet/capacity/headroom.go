@@ -8,9 +8,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/security/securitykind"
+	"github.com/berthd/berth/internal/workload/simulator"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/plan"
@@ -29,7 +31,7 @@ func (s *Service) GetHeadroom(ctx context.Context, q *berthv1.GetHeadroomRequest
 		return nil, err
 	}
 	err = s.ask(ctx, func(ctx context.Context, sim *Simulation) (err error) {
-		room, err = sim.Headroom(ctx, sample)
+		room, err = sim.headroom(ctx, sample)
 		return err
 	})
 	return room, err
@@ -56,6 +58,10 @@ func (s *Service) sampleOf(ctx context.Context, view *state.View, q *berthv1.Get
 	if err != nil {
 		return nil, err
 	}
+	if n := Instances(sample.Job); n > simulator.MaxHeadroom {
+		return nil, problem.New(problem.Invalid, "job", "job %.80q has %d instances, and the count stops at %d", sample.Job.GetName(), n, simulator.MaxHeadroom).
+			WithRemedy("count copies of a smaller job")
+	}
 	limits, written := rpc.LimitsOf(ctx, view, namespace), sample.Job
 	if sample.Job = jobspec.Canonicalize(written); limits == nil {
 		return sample, nil
@@ -64,13 +70,29 @@ func (s *Service) sampleOf(ctx context.Context, view *state.View, q *berthv1.Get
 	return sample, securitykind.CheckJob(limits, sample.Job)
 }
 
-// Headroom counts the copies of a sample, whose job is canonical, that fit.
-func (s *Simulation) Headroom(ctx context.Context, sample *feature.Sample) (*berthv1.Headroom, error) {
+// Instances returns the number of instances that a simulation places for a job.
+func Instances(job *berthv1.Job) (n int) {
+	for _, g := range job.GetGroups() {
+		size := scheduler.GroupSize(job, g)
+		n += min(size, cmp.Or(int(g.GetMaxParallel()), size))
+	}
+	return n
+}
+
+// headroom counts the copies of a sample, whose job is canonical, that fit. It wakes the sleeping hosts.
+func (s *Simulation) headroom(ctx context.Context, sample *feature.Sample) (*berthv1.Headroom, error) {
+	asleep := Wakeable(s.view)
+	if _, err := s.placement().Apply(ctx, plan.Hypothesis{Wake: asleep}); err != nil {
+		return nil, err
+	}
 	count, err := s.placement().Headroom(ctx, sample.Job)
 	if err != nil {
 		return nil, err
 	}
 	room := &berthv1.Headroom{Size: sample.Size, Notes: sample.Notes, FitsMore: count.Capped, FitsMoreWithMargin: count.Capped && count.Surviving == count.Fits}
+	if len(asleep) > 0 {
+		room.Notes = append(room.Notes, "The count includes the hosts that are asleep.")
+	}
 	if space := sample.Space; space != nil && space.Copies < count.Fits {
 		room.FitsMore, room.FitsMoreWithMargin, room.Limit = false, false, &berthv1.Explanation{Failed: []*berthv1.FailedCheck{{Check: "disk", Detail: space.Limit}}}
 		count.Fits, count.Surviving = space.Copies, min(count.Surviving, space.Copies)
@@ -86,7 +108,7 @@ func explainLimit(view *state.View, job *berthv1.Job, fits int) *berthv1.Explana
 	job = proto.CloneOf(job)
 	job.Name, job.Preempt = job.GetName()+"~copies", new(false) // no stored job has such a name
 	for _, g := range job.GetGroups() {
-		if len(g.GetVolumes()) > 0 || uint64(g.GetCount())*uint64(fits+1) > maxExplained { // the count ignores volumes
+		if len(g.GetVolumes()) > 0 || uint64(g.GetCount())*uint64(fits+1) > simulator.MaxHeadroom { // the count ignores volumes
 			return nil
 		}
 		g.Count = new(g.GetCount() * uint32(fits+1))
@@ -99,6 +121,3 @@ func explainLimit(view *state.View, job *berthv1.Job, fits int) *berthv1.Explana
 	}
 	return nil
 }
-
-// maxExplained limits the instances of a group that are placed again for an explanation.
-const maxExplained = 10_000

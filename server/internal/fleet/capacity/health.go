@@ -77,7 +77,7 @@ var (
 // Collector returns the metrics of the newest result.
 func (s *Service) Collector() prometheus.Collector {
 	return prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) {
-		result, _ := s.Latest()
+		result := s.newest()
 		if result == nil {
 			return
 		}

@@ -59,7 +59,7 @@ func TestStopCountsTheHostsThatAreStopped(t *testing.T) {
 	if got := sim.Stop("h1"); len(got) != 1 || failure.Worst(got) != failure.Survives || len(sim.Stop("h4")) > 0 {
 		t.Errorf("with all servers: %v", got)
 	}
-	if sim.SetStopped("h2"); failure.Worst(sim.Stop("h1")) != failure.Fails {
+	if sim.setStopped([]string{"h2"}, true); failure.Worst(sim.Stop("h1")) != failure.Fails {
 		t.Errorf("without h2: %v", sim.Stop("h1"))
 	}
 }

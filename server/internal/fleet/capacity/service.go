@@ -100,11 +100,11 @@ func (s *Service) raft(ctx context.Context) *berthv1.GetRaftResponse {
 	return raft
 }
 
-// Latest returns the newest result, or nil, and a channel that is closed after the next check.
-func (s *Service) Latest() (*Result, <-chan struct{}) {
+// newest returns the newest result, or nil.
+func (s *Service) newest() *Result {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.latest, s.done
+	return s.latest
 }
 
 // Run checks the cluster after changes, until ctx is cancelled.
@@ -141,8 +141,7 @@ func (s *Service) refresh(ctx context.Context) bool {
 	current := func(r *Result) bool {
 		return r != nil && r.Revision >= revision && slices.Equal(r.voters, votersOf(raft)) && !(measured && start.Sub(r.Time) >= settleTime)
 	}
-	latest, _ := s.Latest()
-	if current(latest) {
+	if current(s.newest()) {
 		return true
 	}
 	done := s.start(raft, s.restLeft() <= 0)
@@ -153,8 +152,7 @@ func (s *Service) refresh(ctx context.Context) bool {
 	case <-done:
 	case <-ctx.Done():
 	}
-	latest, _ = s.Latest()
-	return current(latest)
+	return current(s.newest())
 }
 
 // start returns the channel of the check in progress, or nil. It first starts one if the service has rested, or for
@@ -201,7 +199,7 @@ func (s *Service) check(raft *berthv1.GetRaftResponse) {
 // current returns the newest result, which may be nil, whether the state has changed since, and why the last check
 // has failed. If there is a result, it waits only briefly for a newer one.
 func (s *Service) current(ctx context.Context) (r *Result, outdated bool, err error) {
-	if latest, _ := s.Latest(); latest != nil {
+	if s.newest() != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, patience)
 		defer cancel()

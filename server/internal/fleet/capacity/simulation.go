@@ -1,5 +1,5 @@
 // Package capacity answers what would not come back if a host or a rack failed, and how much more work fits
-// (docs/operate/failures.md). A Simulation combines the planner's placement check with the servers' quorum and with
+// (docs/operate/failover.md). A Simulation combines the planner's placement check with the servers' quorum and with
 // the answers of the features. Service keeps the leader's answer current, and serves it.
 //
 // Nothing here changes the state, asks an agent or runs in the plan loop.
@@ -68,20 +68,11 @@ func NewSimulation(view *state.View, now time.Time, raft *berthv1.GetRaftRespons
 	return s
 }
 
-// Placement returns the placement check. Hypotheses go through Simulation.Apply.
+// Placement returns the placement check.
 func (s *Simulation) Placement() *plan.Check { return s.placement() }
 
-// Apply changes the copy for all later questions, and returns what the change does to instances.
-func (s *Simulation) Apply(ctx context.Context, h plan.Hypothesis) (*simulator.Outcome, error) {
-	for _, id := range h.Wake {
-		delete(s.stopped(), id)
-	}
-	s.SetStopped(h.Remove...)
-	return s.placement().Apply(ctx, h)
-}
-
-// Preview is like Apply, and also returns the other impacts of removing the hosts. The outcome omits the casualties
-// that those cover.
+// Preview changes the copy for all later questions. It returns what the change does to instances, and the other
+// impacts of removing the hosts. The outcome omits the casualties that those cover.
 func (s *Simulation) Preview(ctx context.Context, h plan.Hypothesis) (*simulator.Outcome, []*berthv1.FailureImpact, error) {
 	outcome, err := s.placement().Apply(ctx, h)
 	if err != nil {
@@ -91,16 +82,16 @@ func (s *Simulation) Preview(ctx context.Context, h plan.Hypothesis) (*simulator
 	d.planned = true
 	impacts := s.infrastructure(d, fates(outcome))
 	outcome.Casualties = s.unreported(d, outcome.Casualties)
-	s.SetStopped(h.Remove...)
+	s.setStopped(h.Remove, true)
 	return outcome, impacts, nil
 }
 
-// SetStopped makes the servers and daemons of some hosts count as stopped in all later questions.
-func (s *Simulation) SetStopped(nodeIDs ...string) {
+// setStopped makes the servers and daemons of some hosts count as stopped, or as running, in all later questions.
+func (s *Simulation) setStopped(nodeIDs []string, stopped bool) {
 	for _, id := range nodeIDs {
-		s.stopped()[id] = true
+		s.stopped()[id] = stopped
 		for _, p := range s.servers().on[id] {
-			s.stopped()[p.GetId()] = true
+			s.stopped()[p.GetId()] = stopped
 		}
 	}
 }
@@ -109,6 +100,31 @@ func (s *Simulation) SetStopped(nodeIDs ...string) {
 // a storage daemon has at least a remark.
 func (s *Simulation) Stop(nodeIDs ...string) []*berthv1.FailureImpact {
 	return s.infrastructure(s.domainOf(nodeIDs), nil)
+}
+
+// NetworkRisk returns a network's loss that stopping a host would cause now, and would not once the held hosts have
+// returned. It returns nil if there is none.
+func (s *Simulation) NetworkRisk(nodeID string, held []string) *berthv1.FailureImpact {
+	s.setStopped(held, false) // a held host that is down is restarting
+	unavoidable := s.Stop(nodeID)
+	s.setStopped(held, true)
+	for _, impact := range s.Stop(nodeID) {
+		same := func(x *berthv1.FailureImpact) bool { return x.GetSummary() == impact.GetSummary() }
+		if impact.GetVerdict() == failure.Fails && impact.GetCause() == failure.Network && !slices.ContainsFunc(unavoidable, same) {
+			return impact
+		}
+	}
+	return nil
+}
+
+// Wakeable returns the sleeping hosts that a pool powers on when its work or its margin needs them.
+func Wakeable(view *state.View) (ids []string) {
+	for n := range view.Nodes("") {
+		if n.GetStatus() == berthv1.Node_asleep && n.GetHold().GetPower().GetPhase() != berthv1.HostPower_failed {
+			ids = append(ids, n.GetId())
+		}
+	}
+	return ids
 }
 
 // Domain is a set of hosts that fail together.

@@ -21,7 +21,7 @@ import (
 const maxNamed = 3
 
 func (r *run) drain(ctx context.Context, n *berthv1.NodeMaintenance, node *berthv1.Node) outcome {
-	if o := r.neededForRecovery(ctx, node); o.blocked && !n.GetChanged() {
+	if o := r.neededForRecovery(ctx, node); o.blocked && !n.GetChanged() && !node.GetDrain().GetStopInPlace() { // or its instances would stop twice
 		if err := r.Ops.Release(ctx, node.GetId(), r.owner); err != nil {
 			return unless(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan"
@@ -21,7 +22,7 @@ func (r *run) needed(ctx context.Context, node *berthv1.Node) outcome {
 		return unless(err)
 	}
 	crowded := slices.ContainsFunc(left, func(a plan.Remaining) bool { return a.Crowded && a.Unplaceable && a.Volume == "" })
-	if !crowded || r.runsBatch(node.GetPool()) { // only a drain queues for the capacity that batch jobs release
+	if !crowded || r.runsBatch(node.GetPool()) || r.mayGrow(node.GetPool()) { // only a drain queues for such capacity
 		return outcome{}
 	}
 	blockers, _ := r.obstacles(node, slices.DeleteFunc(left, func(a plan.Remaining) bool { return !a.Unplaceable }))
@@ -40,6 +41,11 @@ func (r *run) neededForRecovery(ctx context.Context, node *berthv1.Node) outcome
 		return unless(err)
 	}
 	return blocked("the node is needed for %s/%s, whose host %s has failed", a.GetNamespace(), a.Name(), a.GetNodeName())
+}
+
+// mayGrow reports whether a pool powers hosts on for waiting work.
+func (r *run) mayGrow(pool string) bool {
+	return fleetkind.PoolPolicy(r.view().Resource, pool).GetPower() != nil
 }
 
 // runsBatch reports whether a batch job runs in a pool.

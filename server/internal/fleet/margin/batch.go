@@ -29,7 +29,7 @@ func (l *ledger) floorOf(view *state.View, c change) uint32 {
 			continue
 		}
 		lowest = min(lowest, job.GetPriority())
-		if view.SchedulerConfig().GetNoPreemption() || job.Preempt != nil && !job.GetPreempt() {
+		if view.SchedulerConfig().GetNoPreemption() || !preempts(job) {
 			lowest = 0
 		}
 	}

@@ -18,10 +18,10 @@ const maxListed = 10
 // DrainWarnings describes what a drain of a node could not move, the margin that it would use up, and what would
 // fail if the host then stopped. It names only the objects of the namespaces that mayRead accepts.
 func DrainWarnings(ctx context.Context, sim *capacity.Simulation, view *state.View, node *berthv1.Node, mayRead func(namespace string) bool) ([]string, error) {
-	if _, err := sim.Apply(ctx, plan.Hypothesis{Wake: wakeable(view), Drain: plan.Leaving(view, node.GetId())}); err != nil {
+	if _, err := sim.Placement().Apply(ctx, plan.Hypothesis{Wake: capacity.Wakeable(view), Drain: plan.Leaving(view, node.GetId())}); err != nil {
 		return nil, err
 	}
-	regression, err := sim.Placement().Worsens(ctx, plan.Hypothesis{Drain: []string{node.GetId()}}, false)
+	regression, err := sim.Placement().Worsens(ctx, plan.Hypothesis{Drain: []string{node.GetId()}}, true)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package margin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,8 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 func isBatch(job *berthv1.Job) bool {
@@ -20,14 +23,42 @@ func grows(stored, job *berthv1.Job) bool {
 	if stored == nil || stored.GetStopped() || isBatch(stored) && stored.GetStatus() == berthv1.Job_dead {
 		return true
 	}
-	if stored.GetNodePool() != job.GetNodePool() || isBatch(job) && job.GetPriority() > stored.GetPriority() || adds(stored.GetConstraints(), job.GetConstraints()) {
+	if stored.GetNodePool() != job.GetNodePool() || losesRank(stored, job) || adds(stored.GetConstraints(), job.GetConstraints()) {
 		return true
 	}
 	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
-		old, count := stored.GroupNamed(g.GetName()), g.DeclaredCount()
-		return count > 0 && (old == nil || count > old.DeclaredCount() || g.GetWholeNode() && !old.GetWholeNode() ||
-			adds(old.GetConstraints(), g.GetConstraints()) || exceeds(useOf(job, g), useOf(stored, old)))
+		old := stored.GroupNamed(g.GetName())
+		return parallel(g) > 0 && (old == nil || parallel(g) > parallel(old) || isStricter(old, g) || exceeds(useOf(job, g), useOf(stored, old)) ||
+			isBatch(job) && !proto.Equal(old.GetDisruption(), g.GetDisruption()))
 	})
+}
+
+// losesRank reports whether a new version keeps a service from preempting batch work after a failure.
+func losesRank(stored, job *berthv1.Job) bool {
+	if isBatch(job) {
+		return job.GetPriority() > stored.GetPriority()
+	}
+	return job.GetPriority() < stored.GetPriority() || preempts(stored) && !preempts(job)
+}
+
+func preempts(job *berthv1.Job) bool { return job.Preempt == nil || job.GetPreempt() }
+
+// parallel returns how many instances of a group run at once, when it has the turn of its time share.
+func parallel(g *berthv1.Group) uint32 {
+	return min(g.DeclaredCount(), cmp.Or(g.GetMaxParallel(), g.DeclaredCount()))
+}
+
+// isStricter reports whether a group fits in fewer places than its old version, or no longer yields to other work.
+func isStricter(old, g *berthv1.Group) bool {
+	return g.GetWholeNode() && !old.GetWholeNode() || old.GetBestEffort() && !g.GetBestEffort() || adds(constraintsOf(old), constraintsOf(g))
+}
+
+func constraintsOf(g *berthv1.Group) []*berthv1.Constraint {
+	all := slices.Concat(g.GetConstraints(), g.ImpliedConstraints())
+	for _, t := range g.GetTasks() {
+		all = slices.Concat(all, t.GetConstraints(), t.ImpliedConstraints())
+	}
+	return all
 }
 
 // adds reports whether next has a constraint that old lacks.
@@ -53,13 +84,6 @@ func exceeds(u, limit scheduler.Use) bool {
 		}
 	}
 	return u.CPUMilli > limit.CPUMilli || u.MemoryMiB > limit.MemoryMiB || u.DiskMiB > limit.DiskMiB
-}
-
-func instancesOf(job *berthv1.Job) (n int) {
-	for _, g := range job.GetGroups() {
-		n += int(g.DeclaredCount())
-	}
-	return n
 }
 
 // waitsByChoice reports whether a job's own settings can delay its start.
@@ -98,24 +122,27 @@ func standIn(job *berthv1.Job) *berthv1.Job {
 }
 
 // shapeOf returns a key that is equal for new jobs with the same effect on the margin. It is "" for any other change,
-// and for a job that claims existing volumes.
-func shapeOf(c change, stored *berthv1.Job) string {
+// and for a job whose volumes may limit it to some hosts, which a stand-in would not show.
+func shapeOf(view *state.View, c change) string {
 	claims := 0
 	for _, g := range c.job.GetGroups() {
 		claims += len(g.GetVolumes())
 	}
-	if stored != nil || claims > len(c.volumes) {
+	confined := func(v *berthv1.Volume) bool {
+		return len(volumerules.PoolNamed(view, v.GetSpec().GetPool()).Spec.GetConstraints()) > 0
+	}
+	if view.Job(c.job.GetNamespace(), c.job.GetName()) != nil || claims > len(c.volumes) || slices.ContainsFunc(c.volumes, confined) {
 		return ""
 	}
 	var key strings.Builder
 	job := standIn(c.job)
-	fmt.Fprintln(&key, job.GetNamespace(), job.GetType(), job.GetPriority(), job.GetPreempt(), job.GetGang(), job.GetStrategy(), job.GetConstraints())
+	fmt.Fprintln(&key, job.GetNamespace(), job.GetNodePool(), job.GetType(), job.GetPriority(), job.GetPreempt(), job.GetGang(), job.GetStrategy(), job.GetConstraints())
 	for _, g := range job.GetGroups() {
 		compiled, err := scheduler.Compile(job, g)
 		if err != nil {
 			return ""
 		}
-		fmt.Fprintln(&key, compiled.Shape(), compiled.Count, compiled.Gang, g.GetConstraints(), g.GetDisruption(), g.GetPower(), g.GetStateful())
+		fmt.Fprintln(&key, compiled.Shape(), compiled.Count, compiled.Gang, g.GetConstraints(), g.GetBestEffort(), g.GetDisruption(), g.GetPower(), g.GetStateful())
 	}
 	for _, v := range c.volumes {
 		fmt.Fprintln(&key, v.GetSpec().GetPool())

@@ -3,12 +3,16 @@ package margin
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/rpc"
+	"github.com/berthd/berth/server/internal/core/rpc/fair"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/capacity"
 )
 
 const (
@@ -18,8 +22,12 @@ const (
 	minCreditLife = time.Second
 	// strideFactor is the growth of a shape's credit from one simulation to the next, up to maxCredit instances.
 	strideFactor, maxCredit = 8, 512
-	// Simulations for warnings take at most 1/warningShare of the time, averaged over warningWindow.
-	warningShare, warningWindow = 10, 5 * time.Second
+	// Paced simulations take at most 1/pacedShare of the time, averaged over pacedWindow.
+	pacedShare, pacedWindow = 10, 5 * time.Second
+	// maxInstances limits the size of a job that is checked, and maxUnwritten that of the earlier work that is placed first.
+	maxInstances, maxUnwritten = 20_000, 100_000
+	// timeout limits a simulation, for which other changes wait.
+	timeout = 20 * time.Second
 	// promiseLife bounds the time between the admission of a change and its commit.
 	promiseLife = time.Minute
 	// maxKept is the size above which a map that only saves time is emptied.
@@ -40,8 +48,8 @@ type ledger struct {
 	nodes   uint64
 	// floors are by pool.
 	floors map[string]floor
-	// resumes is when the next simulation for a warning may start.
-	resumes time.Time
+	// resumes is when the next paced simulation may start, by change.pace.
+	resumes map[string]time.Time
 }
 
 type promiseKey struct{ namespace, job, start string }
@@ -76,7 +84,11 @@ func (l *ledger) check(ctx context.Context, c change) (h *harm, err error) {
 			return nil, nil
 		}
 	}
-	shape := shapeOf(c, view.Job(c.job.GetNamespace(), c.job.GetName()))
+	if n := capacity.Instances(c.job); n > maxInstances {
+		return nil, problem.New(problem.Exhausted, "", "cannot check the failure margin for a job with %d instances: the limit is %d", n, maxInstances).
+			WithRemedy("split the job")
+	}
+	shape := shapeOf(view, c)
 	known := l.credits[shape]
 	switch now := time.Now(); {
 	case known != nil && known.left > 0:
@@ -85,13 +97,15 @@ func (l *ledger) check(ctx context.Context, c change) (h *harm, err error) {
 		}
 	case known != nil && now.Before(known.harmExpires):
 		h = known.harm
-	case !c.refusable && now.Before(l.resumes): // berth health reports a margin that is lost meanwhile
+	case !c.refusable && now.Before(l.resumes[c.pace()]): // berth health reports a margin that is lost meanwhile
+	case c.repeats && now.Before(l.resumes[c.pace()]):
+		err = problem.New(problem.Exhausted, "", "the failure margin of node pool %q has refused several changes; this one is tried again", poolName(c.job.GetNodePool()))
 	default:
 		if h, err = l.simulate(ctx, view, c, shape); h != nil {
 			h.floor = lowest
 		}
 	}
-	if err == nil && !c.dryRun && (h == nil || !h.refused) {
+	if err == nil && !c.dryRun && (h == nil || !h.refused || c.restores) {
 		key := promiseKey{c.job.GetNamespace(), c.job.GetName(), c.start}
 		l.promises[key] = promise{c, ctx.Done(), time.Now().Add(promiseLife), view.Revision()}
 		if !isBatch(c.job) {
@@ -101,10 +115,20 @@ func (l *ledger) check(ctx context.Context, c change) (h *harm, err error) {
 	return h, err
 }
 
+// pace returns the key of the time that limits a change's simulations. All warnings share one. The refusals that
+// controllers repeat are limited by namespace, so that they delay no other project.
+func (c change) pace() string {
+	if c.refusable {
+		return c.job.GetNamespace()
+	}
+	return ""
+}
+
 // refresh drops what is outdated, and returns a state that has the effects of all dropped promises.
 func (l *ledger) refresh(c change) *state.View {
 	if l.promises == nil {
 		l.promises, l.credits, l.floors = map[promiseKey]promise{}, map[string]*credit{}, map[string]floor{}
+		l.resumes = map[string]time.Time{}
 	}
 	now := time.Now()
 	maps.DeleteFunc(l.promises, func(_ promiseKey, p promise) bool {
@@ -133,29 +157,38 @@ func (l *ledger) refresh(c change) *state.View {
 
 // simulate checks a change, if possible together with all credit and some more for its shape.
 func (l *ledger) simulate(ctx context.Context, view *state.View, c change, shape string) (*harm, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
 	start, next := time.Now(), &credit{stride: strideFactor}
+	rested := start.Add(-pacedWindow)
+	// Only a warning in a burst may skip hosts.
+	allHosts := c.refusable || !l.resumes[c.pace()].After(rested)
 	if known := l.credits[shape]; known != nil && known.harm == nil {
-		next.left = min(known.stride, maxCredit/max(instancesOf(c.job), 1))
+		next.left = min(known.stride, maxCredit/max(capacity.Instances(c.job), 1))
 		next.standIn, next.stride = standIn(c.job), min(known.stride*strideFactor, maxCredit)
 	}
 	if shape != "" {
 		l.credits[shape] = next
 	}
-	base, standIns := l.unwritten(view, c), l.standIns()
-	h, err := judge(ctx, view, base, c, standIns)
+	base, standIns := bounded(l.unwritten(view, c)), l.standIns()
+	h, err := judge(ctx, view, base, c, standIns, allHosts)
 	if (h != nil || err != nil) && len(standIns) > 0 {
 		for _, other := range l.credits {
 			other.left, other.stride = 0, strideFactor
 		}
-		h, err = judge(ctx, view, base, c, nil)
+		h, err = judge(ctx, view, base, c, nil, allHosts)
 	}
 	now, cost := time.Now(), time.Since(start)
 	if l.expires = now.Add(max(minCreditLife, reuseFactor*cost)); h != nil {
 		next.harm, next.harmExpires = h, now.Add(reuseFactor*cost)
 	}
-	if earliest := start.Add(-warningWindow); l.resumes.Before(earliest) {
-		l.resumes = earliest
+	fair.FromContext(ctx).Charge(cost)
+	if !c.refusable || c.repeats && (h != nil || err != nil) {
+		l.resumes[c.pace()] = slices.MaxFunc([]time.Time{l.resumes[c.pace()], rested}, time.Time.Compare).Add(pacedShare * cost)
 	}
-	l.resumes = l.resumes.Add(warningShare * cost)
-	return h, err
+	if err != nil { // it may name another project's job
+		return nil, problem.New(problem.Unavailable, "", "cannot check the failure margin: the simulation has failed or taken over %v", timeout).
+			WithRemedy("try again, or ask an operator to run berth capacity")
+	}
+	return h, nil
 }

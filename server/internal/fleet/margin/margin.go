@@ -33,13 +33,11 @@ type Guard struct {
 	Measured *telemetry.Store
 
 	live ledgers
+	room room
 }
 
 // ledgers keeps the pools that refuse apart from those that warn, so that neither waits for the other's simulations.
-type ledgers struct {
-	refusing, warning ledger
-	room              room
-}
+type ledgers struct{ refusing, warning ledger }
 
 // rehearsalKey is the key of a rehearsal's own ledgers in its memo.
 var rehearsalKey = &berthv1.NodePoolPolicy{}
@@ -52,8 +50,10 @@ type change struct {
 	// start is the allocation of a stopped VM that starts, or "" if the job is written.
 	start  string
 	dryRun bool
-	// refusable is set if a pool that the job may use keeps its margin.
-	refusable bool
+	// refusable is set if a pool that the job may use keeps its margin. A change that restores data is still accepted.
+	refusable, restores bool
+	// repeats is set if a controller asks again after a refusal.
+	repeats bool
 	// view returns the current state.
 	view  func() *state.View
 	guard *Guard
@@ -61,9 +61,12 @@ type change struct {
 
 // Admit is the admission step.
 func (g *Guard) Admit(ctx context.Context, s *feature.Submission) error {
-	c := change{job: s.Job, volumes: s.Volumes, dryRun: s.DryRun, refusable: keepsMargin(s.View, s.Job.GetNodePool()), view: g.Store.View, guard: g}
-	// Batch work ends by itself, and the autoscaler has no reader for a warning.
-	if s.Job.IsParent() || !c.refusable && (isBatch(s.Job) || s.Op == feature.OpAutoscale) || !grows(cmp.Or(s.Stored(), s.Unwritten), s.Job) {
+	c := change{
+		job: s.Job, volumes: s.Volumes, dryRun: s.DryRun, view: g.Store.View, guard: g, repeats: s.Op == feature.OpAutoscale,
+		refusable: keepsMargin(s.View, s.Job.GetNodePool()), restores: s.Restores || s.Op == feature.OpSubmit && s.Job.GetRestore() != nil,
+	}
+	// Batch work ends by itself, and a controller has no reader for a warning.
+	if s.Job.IsParent() || !c.refusable && (isBatch(s.Job) || c.repeats) || !grows(cmp.Or(s.Stored(), s.Unwritten), s.Job) {
 		return nil
 	}
 	all := &g.live
@@ -73,41 +76,53 @@ func (g *Guard) Admit(ctx context.Context, s *feature.Submission) error {
 		}
 		all, c.dryRun, c.view = r.Memo[rehearsalKey].(*ledgers), false, func() *state.View { return s.View }
 	}
-	var h *harm
-	var err error
-	switch planned := c.dryRun && s.Owner == ""; {
-	case c.refusable:
-		h, err = all.refusing.check(ctx, c)
-	case planned: // a user has asked for a prediction, so it is neither estimated nor skipped
-		h, err = new(ledger).check(ctx, c)
-	case !all.room.covers(s.View, c):
-		h, err = all.warning.check(ctx, c)
-	}
-	restores := s.Restores || s.Op == feature.OpSubmit && s.Job.GetRestore() != nil
+	l := all.of(c)
 	switch {
-	case err != nil && c.refusable && !restores:
-		return fmt.Errorf("checking the failure margin: %w", err)
-	case h == nil: // a warning that cannot be computed must not fail the change
-	case h.refused && !restores:
-		return h.refusal(s.Job)
-	case h.host != "":
-		s.Warnings = append(s.Warnings, h.String()+"; see berth capacity")
-	}
-	return nil
-}
-
-// AdmitStart refuses to start a stopped VM if its pool would lose its margin.
-func (g *Guard) AdmitStart(ctx context.Context, a *berthv1.Alloc) error {
-	view := g.Store.View()
-	job := view.Job(a.GetNamespace(), a.GetJob())
-	if !a.Stopped() || !keepsMargin(view, job.GetNodePool()) {
+	case c.refusable:
+	case c.dryRun && s.Owner == "": // a user has asked for a prediction, so it is neither estimated nor skipped
+		l = new(ledger)
+	case s.Rehearsal == nil && g.room.covers(s.View, c): // a rehearsal places nothing, so its hosts look free
 		return nil
 	}
-	h, err := g.live.refusing.check(ctx, change{job: job, start: a.GetId(), refusable: true, view: g.Store.View, guard: g})
-	if err == nil && h != nil && h.refused {
-		return h.refusal(job)
+	warning, err := c.answer(l.check(ctx, c))
+	if warning != "" {
+		s.Warnings = append(s.Warnings, warning)
 	}
 	return err
+}
+
+// AdmitStart checks the start of a stopped VM. repeats is set if the caller is a controller.
+func (g *Guard) AdmitStart(ctx context.Context, a *berthv1.Alloc, repeats bool) (warning string, _ error) {
+	view := g.Store.View()
+	job := view.Job(a.GetNamespace(), a.GetJob())
+	c := change{job: job, start: a.GetId(), refusable: keepsMargin(view, job.GetNodePool()), repeats: repeats, view: g.Store.View, guard: g}
+	if !a.Stopped() || repeats && !c.refusable {
+		return "", nil
+	}
+	return c.answer(g.live.of(c).check(ctx, c))
+}
+
+func (all *ledgers) of(c change) *ledger {
+	if c.refusable {
+		return &all.refusing
+	}
+	return &all.warning
+}
+
+// answer turns the result of a check into a warning or a refusal.
+func (c change) answer(h *harm, err error) (warning string, _ error) {
+	switch {
+	case err != nil && c.refusable && !c.restores:
+		return "", err
+	case err != nil:
+		return problem.From(err).Reason, nil
+	case h == nil:
+	case h.refused && !c.restores:
+		return "", h.refusal(c.job)
+	case h.host != "":
+		return h.String() + "; see berth capacity", nil
+	}
+	return "", nil
 }
 
 // keepsMargin reports whether a pool, or for the name "all" any pool, has keep_failure_margin.

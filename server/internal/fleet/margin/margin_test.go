@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -45,6 +46,9 @@ func TestAdmit(t *testing.T) {
 		{"a batch job that cannot", 8, newJob("new", 1, 1000, batchAt(50)), nil, "ok", "refused"},
 		{"a held batch job", 8, newJob("new", 1, 1000, batchAt(50), held), nil, "ok", "refused"},
 		{"a batch job within the margin", 7, newJob("new", 1, 1000, batchAt(50)), nil, "ok", "ok"},
+		{"best-effort work that would wait", 8, newJob("new", 1, 5000, bestEffort), nil, "ok", "ok"},
+		{"too many instances to check", 1, newJob("new", 1_000_000, 1000), nil, "warned: cannot check", "refused: cannot check"},
+		{"a long queue that can be preempted", 1, newJob("new", 1_000_000, 1000, batchAt(49)), nil, "ok", "ok"},
 		{"autoscaling", 8, newJob("secret", 9, 1000), []edit{autoscale}, "ok", "refused"},
 		{"a restore", 8, newJob("new", 1, 1000), []edit{restore}, "warned", "warned"},
 	} {
@@ -56,6 +60,124 @@ func TestAdmit(t *testing.T) {
 			}
 		}
 	}
+}
+
+func bestEffort(job *berthv1.Job) { job.Groups[0].BestEffort = true }
+
+func TestGrows(t *testing.T) {
+	type edit = func(*berthv1.Job)
+	same := func(*berthv1.Job) {}
+	priority := func(p uint32) edit { return func(job *berthv1.Job) { job.Priority = p } }
+	serial := func(job *berthv1.Job) { job.Groups[0].MaxParallel = 1 }
+	budget := func(job *berthv1.Job) { job.Groups[0].Disruption = &berthv1.Disruption{} }
+	confined := func(job *berthv1.Job) {
+		job.Groups[0].Tasks[0].Constraints = []*berthv1.Constraint{{Attribute: "node.name", Operator: "!=", Value: "h2"}}
+	}
+	resting := func(job *berthv1.Job) {
+		job.Groups[0].TimeShare = &berthv1.TimeShareMembership{Side: "night", Turn: &berthv1.TimeShareTurn{Side: "day"}}
+	}
+	for name, test := range map[string]struct {
+		both, before, after edit
+		want                bool
+	}{
+		"no longer best-effort":          {same, bestEffort, same, true},
+		"a service's lower priority":     {same, same, priority(10), true},
+		"a service's higher priority":    {same, same, priority(90), false},
+		"no preemption":                  {same, same, func(job *berthv1.Job) { job.Preempt = new(false) }, true},
+		"a task's constraint":            {same, same, confined, true},
+		"more batch work at once":        {batchAt(50), serial, same, true},
+		"a batch job's budget":           {batchAt(10), same, budget, true},
+		"a resting job, submitted again": {same, resting, same, false},
+	} {
+		if got := grows(newJob("j", 4, 1000, test.both, test.before), newJob("j", 4, 1000, test.both, test.after)); got != test.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func (p *pool) editHosts(first, end int, edit func(*berthv1.Node)) {
+	p.update(func(tx *state.Tx) {
+		for i := first; i < end; i++ {
+			n := proto.CloneOf(tx.Node(hostID(i)))
+			edit(n)
+			tx.PutNode(n)
+		}
+	})
+}
+
+func TestSleepingHostsCount(t *testing.T) {
+	for phase, want := range map[berthv1.HostPower_Phase]string{berthv1.HostPower_off: "ok", berthv1.HostPower_failed: "refused"} {
+		p := newPool(t, 3, 4, true)
+		p.editHosts(2, 3, func(n *berthv1.Node) {
+			n.Status, n.Eligibility, n.Hold = berthv1.Node_asleep, berthv1.Node_ineligible, &berthv1.NodeHold{Parked: true, Power: &berthv1.HostPower{Phase: phase}}
+		})
+		p.run(newJob("web", 4, 1000))
+		if got := p.admit(t.Context(), newJob("new", 4, 1000)); !strings.HasPrefix(got, want) {
+			t.Errorf("with a host whose power is %s: %s", phase, got)
+		}
+	}
+}
+
+// Each pool has ample free capacity, but only on hosts that the work cannot use.
+func TestALoneChangeAlwaysWarns(t *testing.T) {
+	firstTwo := func(job *berthv1.Job) {
+		job.Constraints = []*berthv1.Constraint{{Attribute: "meta.ssd", Operator: "is_set"}}
+	}
+	for name, fill := range map[string]func(*pool){
+		"only two hosts have the driver": func(p *pool) {
+			p.editHosts(2, 150, func(n *berthv1.Node) { n.Drivers = nil })
+			p.run(newJob("web", 4, 1000))
+		},
+		"the work that loses its margin has a constraint": func(p *pool) {
+			p.editHosts(0, 2, func(n *berthv1.Node) { n.Meta = map[string]string{"ssd": "yes"} })
+			p.run(newJob("web", 4, 1000, firstTwo))
+		},
+	} {
+		p := newPool(t, 150, 4, false)
+		fill(p)
+		near := func(job *berthv1.Job) {
+			job.Affinities = []*berthv1.Affinity{{Attribute: "meta.ssd", Operator: "is_set", Weight: 100}}
+		}
+		if got := p.admit(t.Context(), newJob("new", 1, 1000, near)); !strings.HasPrefix(got, "warned: with this change") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+func TestARehearsalCountsItsEarlierJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, rehearsal := newPool(t, 2, 4, false), &feature.Rehearsal{Memo: map[proto.Message]any{}}
+		for i, want := range []string{"ok", "ok", "warned"} {
+			job := newJob(fmt.Sprint("j", i), 1, 1500)
+			if got := p.admit(t.Context(), job, func(s *feature.Submission) { s.DryRun, s.Rehearsal = true, rehearsal }); !strings.HasPrefix(got, want) {
+				t.Errorf("job %d: %s", i, got)
+			}
+			p.update(func(tx *state.Tx) {
+				putJob(tx, job, berthv1.Job_pending)
+				tx.PutEvaluation(&berthv1.Evaluation{Id: hostID(90 + i), Namespace: "default", Job: job.GetName(), Status: berthv1.Evaluation_pending})
+			})
+		}
+	})
+}
+
+func TestRepeatedRefusalsArePaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, simulations := newPool(t, 3, 4, true), 0
+		p.run(newJob("web", 8, 1000))
+		p.guard.Pending = func(*state.View) plan.Hypothesis {
+			simulations++
+			time.Sleep(time.Second)
+			return plan.Hypothesis{}
+		}
+		for start := time.Now(); time.Since(start) < 100*time.Second; time.Sleep(time.Second) {
+			if got := p.admit(t.Context(), newJob("web", 9, 1000), func(s *feature.Submission) { s.Op = feature.OpAutoscale }); !strings.HasPrefix(got, "refused") {
+				t.Fatal(got)
+			}
+		}
+		if simulations < 5 || simulations > 12 {
+			t.Errorf("%d simulations of 1 s in 100 s", simulations)
+		}
+	})
 }
 
 func avoid(host string) []*berthv1.Affinity {

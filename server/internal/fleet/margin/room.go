@@ -10,15 +10,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/capacity"
+	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
-
-// largePool is the number of hosts above which a simulation would delay a submission noticeably.
-const largePool = 100
 
 // room spares the simulation in pools that are far from losing their margin. It divides each host's free capacity into
 // slots for the pool's largest instance. Any instance fills at most one slot, so the pool survives while the slots
-// outnumber the instances of its fullest host. That is a proof only for plain work on hosts that differ in nothing
-// but size, so it decides warnings and never refusals.
+// outnumber the instances of its fullest host. That holds only for plain work on hosts that differ in nothing
+// but size. It does not know the changes in flight, so it decides warnings and never refusals.
 type room struct {
 	mu    sync.Mutex
 	pools map[string]*survey
@@ -33,11 +32,10 @@ type survey struct {
 	// largest has the maximum of each resource over all instances, and most is the maximum of instances on a host.
 	largest scheduler.Use
 	most    int
-	// special is set if a service is not plain.
-	special bool
-	// overcommits is set if the grants do not show the use of memory.
-	overcommits bool
-	admitted    int
+	// special is set if slots do not describe the pool: a service is not plain, hosts differ in kind, memory is
+	// overcommitted, or capacity is reserved.
+	special  bool
+	admitted int
 }
 
 // covers reports whether a change certainly leaves the margin as it is, and then counts it.
@@ -59,10 +57,10 @@ func (r *room) covers(view *state.View, c change) bool {
 	if s.hosts < 2 { // no host could take over in any case
 		return true
 	}
-	if !isPlain(c.job) || s.overcommits || s.special && s.hosts <= largePool {
+	if s.special || !isPlain(c.job) {
 		return false
 	}
-	largest, admitted := s.largest, s.admitted+instancesOf(c.job)
+	largest, admitted := s.largest, s.admitted+capacity.Instances(c.job)
 	for _, g := range c.job.GetGroups() {
 		largest = envelope(largest, useOf(c.job, g))
 	}
@@ -77,12 +75,15 @@ func (r *room) covers(view *state.View, c change) bool {
 }
 
 func surveyOf(view *state.View, pool string) *survey {
-	s, empty := &survey{overcommits: fleetkind.MemoryRatio(view.Resource, pool) > 1}, scheduler.NewFleet()
+	s, empty, kinds := &survey{}, scheduler.NewFleet(), map[string]bool{}
 	for n := range view.Nodes("") {
-		if poolName(n.GetPool()) != pool || n.IsMachine() || n.GetStatus() != berthv1.Node_ready {
+		if poolName(n.GetPool()) != pool || n.IsMachine() || volumerules.Silent(n) {
 			continue
 		}
-		s.hosts++
+		if s.hosts++; n.GetStatus() != berthv1.Node_ready {
+			continue
+		}
+		kinds[kindOf(n)] = true
 		var used scheduler.Use
 		for row := range view.AllocRowsByNode(n.GetId()) {
 			if !row.HoldsGrant() {
@@ -103,7 +104,19 @@ func surveyOf(view *state.View, pool string) *survey {
 			CPUMilli: less(all.CPUMilli, used.CPUMilli), MemoryMiB: less(all.MemoryMiB, used.MemoryMiB), DiskMiB: less(all.DiskMiB, used.DiskMiB),
 		})
 	}
+	s.special = s.special || len(kinds) > 1 || fleetkind.MemoryRatio(view.Resource, pool) > 1 || len(slices.Collect(view.Reservations())) > 0
 	return s
+}
+
+// kindOf returns a key that is equal for hosts that accept the same plain work.
+func kindOf(n *berthv1.Node) string {
+	kind := n.GetArch()
+	for _, d := range n.GetDrivers() {
+		if d.GetHealthy() {
+			kind += " " + d.GetName()
+		}
+	}
+	return kind
 }
 
 // spareSlots returns the slots of a size that remain if the host with the most of them fails.
@@ -132,11 +145,12 @@ func envelope(a, b scheduler.Use) scheduler.Use {
 func isPlain(job *berthv1.Job) bool {
 	special := func(t *berthv1.Task) bool {
 		r := t.GetResources()
-		return r.GetCores() > 0 || len(r.GetDevices())+len(r.GetHugepages())+len(t.GetConstraints()) > 0
+		return r.GetCores() > 0 || len(r.GetDevices())+len(r.GetHugepages()) > 0
 	}
 	static := func(p *berthv1.Port) bool { return p.GetStatic() != 0 }
 	return job.GetType() == berthv1.Job_service && len(job.GetConstraints()) == 0 && !slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
-		return job.IsGang(g) || g.GetWholeNode() || g.GetTopology().GetPolicy() == "single" || len(g.GetConstraints()) > 0 ||
+		return job.IsGang(g) || g.GetWholeNode() || g.GetTopology().GetPolicy() == "single" ||
+			len(constraintsOf(g))+len(g.GetVolumes())+len(g.GetNetwork().GetAttachments()) > 0 ||
 			slices.ContainsFunc(g.GetTasks(), special) || slices.ContainsFunc(g.GetNetwork().GetPorts(), static)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/capacity"
 )
 
 // standInPrefix starts the names of stand-ins. No user's job can have it.
@@ -35,20 +36,10 @@ func (c change) addTo(h *plan.Hypothesis) {
 	h.Jobs, h.Volumes = append(h.Jobs, startingNow(c.job)), append(h.Volumes, c.volumes...)
 }
 
-// wakeable returns the sleeping hosts that a pool powers on when its work or its margin needs them.
-func wakeable(view *state.View) (ids []string) {
-	for n := range view.Nodes("") {
-		if n.GetStatus() == berthv1.Node_asleep && n.GetHold().GetPower().GetPhase() != berthv1.HostPower_failed {
-			ids = append(ids, n.GetId())
-		}
-	}
-	return ids
-}
-
 // unwritten returns the admitted work that holds no capacity in a state yet, and the hosts that would wake for it.
 func (l *ledger) unwritten(view *state.View, c change) plan.Hypothesis {
 	h := c.guard.Pending(view)
-	h.Waiting, h.Wake = true, wakeable(view)
+	h.Waiting, h.Wake = true, capacity.Wakeable(view)
 	for job := range view.Jobs("", "") {
 		if waitsByChoice(job) && !job.IsParent() && !job.GetStopped() && job.GetStatus() == berthv1.Job_pending && keepsMargin(view, job.GetNodePool()) {
 			h.Jobs = append(h.Jobs, startingNow(job))
@@ -70,6 +61,20 @@ func (l *ledger) unwritten(view *state.View, c change) plan.Hypothesis {
 	return h
 }
 
+// bounded omits the jobs past maxUnwritten. A stored one then counts only with the instances that wait in the queue.
+func bounded(h plan.Hypothesis) plan.Hypothesis {
+	left := maxUnwritten
+	h.Jobs = slices.DeleteFunc(h.Jobs, func(job *berthv1.Job) bool {
+		n := capacity.Instances(job)
+		if n > min(left, maxInstances) {
+			return true
+		}
+		left -= n
+		return false
+	})
+	return h
+}
+
 // standIns returns a job for each unit of credit.
 func (l *ledger) standIns() (jobs []*berthv1.Job) {
 	for _, shape := range slices.Sorted(maps.Keys(l.credits)) {
@@ -83,21 +88,24 @@ func (l *ledger) standIns() (jobs []*berthv1.Job) {
 }
 
 // judge returns the harm that a change and the stand-ins do to a state with the work of base, or nil.
-func judge(ctx context.Context, view *state.View, base plan.Hypothesis, c change, standIns []*berthv1.Job) (*harm, error) {
+func judge(ctx context.Context, view *state.View, base plan.Hypothesis, c change, standIns []*berthv1.Job, allHosts bool) (*harm, error) {
+	if err := ctx.Err(); err != nil { // the request has ended while it waited
+		return nil, err
+	}
 	check, added := plan.NewCheck(view, time.Now()).Measure(c.guard.Measured), plan.Hypothesis{}
 	if _, err := check.Apply(ctx, base); err != nil {
 		return nil, err
 	}
 	c.addTo(&added)
 	added.Jobs = append(added.Jobs, standIns...)
-	regression, err := check.Worsens(ctx, added, c.refusable)
+	regression, err := check.Worsens(ctx, added, allHosts)
 	if err != nil {
 		return nil, err
 	}
 	var worst *harm
 	for _, host := range regression.Hosts {
 		node := view.Node(host.NodeID)
-		h := &harm{pool: poolName(node.GetPool()), host: node.GetName(), refused: keepsMargin(view, node.GetPool())}
+		h := &harm{pool: poolName(node.GetPool()), host: node.GetName(), refused: c.refusable && keepsMargin(view, node.GetPool())}
 		if h.refused {
 			return h, nil
 		}
@@ -109,14 +117,17 @@ func judge(ctx context.Context, view *state.View, base plan.Hypothesis, c change
 	return worst, nil
 }
 
-// firstWaiting returns an instance of the added work that does not start, or nil.
+// firstWaiting returns an instance of the added work that does not start, or nil. Standby and best-effort instances may
+// wait, because a restart preempts them.
 func firstWaiting(o *simulator.Outcome, jobs []*berthv1.Job, c change) *simulator.Casualty {
-	added := map[promiseKey]bool{{namespace: c.job.GetNamespace(), job: c.job.GetName()}: true}
+	added := map[promiseKey]*berthv1.Job{{namespace: c.job.GetNamespace(), job: c.job.GetName()}: c.job}
 	for _, job := range jobs {
-		added[promiseKey{namespace: job.GetNamespace(), job: job.GetName()}] = true
+		added[promiseKey{namespace: job.GetNamespace(), job: job.GetName()}] = job
 	}
 	for i, casualty := range o.Casualties {
-		if added[promiseKey{namespace: casualty.Alloc.GetNamespace(), job: casualty.Alloc.GetJob()}] {
+		a := casualty.Alloc
+		job := added[promiseKey{namespace: a.GetNamespace(), job: a.GetJob()}]
+		if job != nil && !a.GetStandby() && !job.GroupNamed(a.GetGroup()).GetBestEffort() {
 			return &o.Casualties[i]
 		}
 	}
