@@ -121,8 +121,8 @@ func TestARehearsalAddsUpItsJobs(t *testing.T) {
 	})
 }
 
-// A host runs one large instance, so the margin is the capacity that the resting side has released.
-func TestATimeShareKeepsTheMarginOfItsActiveSide(t *testing.T) {
+// A host runs one large instance, so a third job would take the margin of the time share.
+func TestATimeShareKeepsItsMargin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 2)
 		defer c.close()
@@ -138,7 +138,7 @@ func TestATimeShareKeepsTheMarginOfItsActiveSide(t *testing.T) {
 			t.Errorf("a new release of the resting side: %v", err)
 		}
 		time.Sleep(time.Minute)
-		if _, err := c.jobService().RegisterJob(t.Context(), &berthv1.RegisterJobRequest{Job: large("more", "a")}); err == nil || !strings.Contains(err.Error(), lacksMargin) {
+		if _, err := c.jobService().RegisterJob(t.Context(), &berthv1.RegisterJobRequest{Job: large("more", "a")}); err == nil || !strings.Contains(err.Error(), `node pool "default"`) {
 			t.Errorf("a job in the place of the resting side: %v", err)
 		}
 	})

@@ -117,7 +117,7 @@ func judge(ctx context.Context, view *state.View, base plan.Hypothesis, c change
 	return worst, nil
 }
 
-// firstWaiting returns an instance of the added work that does not start, or nil. Standby and best-effort instances may
+// firstWaiting returns an instance of the added work that does not start, or nil. Spare and best-effort instances may
 // wait, because a restart preempts them.
 func firstWaiting(o *simulator.Outcome, jobs []*berthv1.Job, c change) *simulator.Casualty {
 	added := map[promiseKey]*berthv1.Job{{namespace: c.job.GetNamespace(), job: c.job.GetName()}: c.job}
@@ -127,7 +127,7 @@ func firstWaiting(o *simulator.Outcome, jobs []*berthv1.Job, c change) *simulato
 	for i, casualty := range o.Casualties {
 		a := casualty.Alloc
 		job := added[promiseKey{namespace: a.GetNamespace(), job: a.GetJob()}]
-		if job != nil && !a.GetStandby() && !job.GroupNamed(a.GetGroup()).GetBestEffort() {
+		if job != nil && (casualty.Expected || !a.GetStandby() && !job.GroupNamed(a.GetGroup()).GetBestEffort()) {
 			return &o.Casualties[i]
 		}
 	}
