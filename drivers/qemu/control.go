@@ -44,9 +44,6 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	case drivers.ActionPause:
 		return t.pause(ctx)
 	case drivers.ActionResume:
-		if t.held() {
-			return errHeld()
-		}
 		return t.resume(ctx)
 	case drivers.ActionSuspend:
 		return t.suspend(ctx)
@@ -92,6 +89,9 @@ func (t *task) pause(ctx context.Context) error {
 
 // resume starts the vCPUs, restoring a suspended VM first.
 func (t *task) resume(ctx context.Context) error {
+	if r, err := t.dir.record(); err == nil && r != nil && r.Phase != phaseSuspended && t.held() {
+		return errHeld()
+	}
 	r, err := t.update(func(r *record) { r.Paused, r.Inactive, r.Why = false, false, "" })
 	if err != nil {
 		return err

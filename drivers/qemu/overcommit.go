@@ -27,7 +27,7 @@ const (
 	statsSeconds, statsLifetime = 1, 5 * time.Second
 	// overcommittedOOMScore makes the kernel kill an overcommitted VM after best-effort work, and before any task
 	// that has reserved its memory.
-	overcommittedOOMScore = "900"
+	overcommittedOOMScore = "900\n"
 )
 
 // live returns a VM that has a QEMU, with its record and monitor.
@@ -66,12 +66,12 @@ func (d *Driver) GuestMemory(ctx context.Context, id string) (m drivers.GuestMem
 	}
 	m.Held, m.Exposed = t.held(), !r.Unmergeable
 	if m.Mergeable, err = isMergeable(ctx, mon); err == nil && r.Machine.Balloon {
-		err = readBalloon(ctx, mon, r.Machine, &m)
+		err = t.readBalloon(ctx, mon, r.Machine, &m)
 	}
 	return m, asProblem(ctx, err)
 }
 
-func readBalloon(ctx context.Context, mon *qmp.Monitor, vm *machine.Machine, m *drivers.GuestMemory) error {
+func (t *task) readBalloon(ctx context.Context, mon *qmp.Monitor, vm *machine.Machine, m *drivers.GuestMemory) error {
 	var balloon struct{ Actual uint64 }
 	var guest struct {
 		LastUpdate int64 `json:"last-update"`
@@ -83,7 +83,9 @@ func readBalloon(ctx context.Context, mon *qmp.Monitor, vm *machine.Machine, m *
 		return err
 	}
 	m.BalloonMiB, m.HasDriver = vm.GuestMiB()-min(vm.GuestMiB(), balloon.Actual>>20), guest.LastUpdate != 0
-	if mib := guest.Stats.Available / (1 << 20); mib >= 0 && mib <= float64(vm.MemoryMiB) && time.Since(time.Unix(guest.LastUpdate, 0)) < statsLifetime {
+	// A report does not age while the guest is held.
+	current := m.Held || time.Since(time.Unix(max(guest.LastUpdate, t.holdEnded.Load()), 0)) < statsLifetime
+	if mib := guest.Stats.Available / (1 << 20); current && mib >= 0 && mib <= float64(vm.MemoryMiB) {
 		m.AvailableMiB = new(uint64(mib))
 	}
 	return nil
@@ -113,17 +115,18 @@ func setBalloon(ctx context.Context, mon *qmp.Monitor, m *machine.Machine, mib u
 	return mon.Run(ctx, "balloon", map[string]uint64{"value": (m.GuestMiB() - mib) << 20}, nil)
 }
 
-// setUpBalloon runs once for each QEMU that this driver has launched. It empties the balloon, whose size is part of
-// a migrated or saved state, and has an overcommitted guest report on its memory.
+// setUpBalloon runs once for each supervisor. It empties the balloon, whose size is part of a migrated or saved state,
+// unless a restarted agent is about to take it over. It also has an overcommitted guest report on its memory.
 func (s *supervisor) setUpBalloon(ctx context.Context, m *machine.Machine) error {
 	if s.balloonSetUp || m == nil || !m.Balloon {
 		return nil
 	}
 	var err error
-	if s.process != nil {
+	overcommitted := s.t.latest.Grant.GetOvercommittedMib() > 0
+	if s.process != nil || !overcommitted {
 		err = setBalloon(ctx, s.mon, m, 0)
 	}
-	if err == nil && s.t.latest.Grant.GetOvercommittedMib() > 0 {
+	if err == nil && overcommitted {
 		err = setProperty(ctx, s.mon, balloonPath, "guest-stats-polling-interval", statsSeconds)
 	}
 	s.balloonSetUp = err == nil
@@ -132,6 +135,13 @@ func (s *supervisor) setUpBalloon(ctx context.Context, m *machine.Machine) error
 
 // held reports whether the VM is to be paused for lack of memory. A guest may always shut down.
 func (t *task) held() bool { return t.shutdowns.Load() == 0 && exists(t.dir.path(heldFile)) }
+
+func (s stateDir) endHold() error {
+	if err := os.Remove(s.path(heldFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return unavailable("saving the VM's state", err)
+	}
+	return nil
+}
 
 func errHeld() error {
 	return problem.New(problem.Conflict, "action", "the VM is paused because its host is short of memory").
@@ -146,10 +156,8 @@ func (d *Driver) SetHeld(ctx context.Context, id string, held bool) error {
 	}
 	defer t.recheck()
 	if !held {
-		if err := os.Remove(t.dir.path(heldFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return unavailable("saving the VM's state", err)
-		}
-		return nil
+		t.holdEnded.Store(time.Now().Unix())
+		return t.dir.endHold()
 	}
 	if err := os.WriteFile(t.dir.path(heldFile), nil, 0o600); err != nil {
 		return unavailable("saving the VM's state", err)
@@ -161,12 +169,19 @@ func (d *Driver) SetHeld(ctx context.Context, id string, held bool) error {
 	return asProblem(ctx, mon.Stop(ctx))
 }
 
-// rankForOOM makes an overcommitted VM's QEMU the kernel's victim if the host runs out of memory.
-func rankForOOM(t *drivers.Task, pid int) error {
+// rankForOOM makes a QEMU the kernel's victim if the host runs out of memory, for as long as its VM is overcommitted.
+func rankForOOM(t *drivers.Task, pid int) (err error) {
+	path, score := fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(overcommittedOOMScore)
 	if t.Grant.GetOvercommittedMib() == 0 {
-		return nil
+		if current, _ := os.ReadFile(path); string(current) != overcommittedOOMScore {
+			return nil
+		}
+		score, err = os.ReadFile("/proc/self/oom_score_adj") // which QEMU had inherited
 	}
-	if err := os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(overcommittedOOMScore), 0); err != nil {
+	if err == nil {
+		err = os.WriteFile(path, score, 0)
+	}
+	if err != nil {
 		return unavailable("setting the VM's oom_score_adj", err)
 	}
 	return nil

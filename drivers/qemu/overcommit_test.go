@@ -2,9 +2,12 @@ package qemu_test
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"testing"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/drivertest"
@@ -20,6 +23,15 @@ func (f *fixture) overcommitted(c drivertest.Config, mib uint64) *drivers.Task {
 	t.Resources.MemoryMib, t.Grant.OvercommittedMib = mib, mib*3/4
 	t.Grant.Cells[0].MemoryMib = (&berthv1.Task{Driver: "qemu", Config: t.Config, Resources: t.Resources}).ReservedMemoryMiB() - mib*3/4
 	return t
+}
+
+// inFull returns the task with all its memory reserved.
+func inFull(t *drivers.Task) *drivers.Task {
+	full := *t
+	full.Grant = proto.CloneOf(t.Grant)
+	full.Grant.Cells[0].MemoryMib += t.Grant.GetOvercommittedMib()
+	full.Grant.OvercommittedMib = 0
+	return &full
 }
 
 func (f *fixture) guestMemory(t *drivers.Task) drivers.GuestMemory {
@@ -39,6 +51,42 @@ func (f *fixture) usedMiB(t *drivers.Task) uint64 {
 func procFile(h *drivers.Handle, name string) string {
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", h.PID, name))
 	return string(text)
+}
+
+// residentMiB returns how much of a guest's memory, which is one mapping of its QEMU, occupies the host's.
+func (f *fixture) residentMiB(t *drivers.Task, h *drivers.Handle) uint64 {
+	f.Helper()
+	var size, resident uint64
+	for line := range strings.Lines(procFile(h, "smaps")) {
+		_, _ = fmt.Sscanf(line, "Size: %d", &size)
+		if _, err := fmt.Sscanf(line, "Rss: %d", &resident); err == nil && size>>10 == t.Resources.GetMemoryMib() {
+			return resident >> 10
+		}
+	}
+	f.Fatal("QEMU has no mapping of the guest's size")
+	return 0
+}
+
+// keyboard returns a function that presses Enter on a VM's console.
+func (f *fixture) keyboard(t *drivers.Task) (enter func()) {
+	keys, typed := io.Pipe()
+	f.Cleanup(func() { typed.Close() })
+	go func(d drivers.Attacher) {
+		keys.CloseWithError(d.Attach(f.Context(), t.ID, drivers.CapConsole, struct {
+			io.Reader
+			io.Writer
+		}{keys, io.Discard}))
+	}(f.d)
+	return func() {
+		_, err := io.WriteString(typed, "\n")
+		f.must(err)
+	}
+}
+
+func (f *fixture) inflate(t *drivers.Task, mib uint64) {
+	f.Helper()
+	f.waitUntil("the driver to accept the size", func() bool { return f.d.SetBalloon(f.ctx(), t.ID, mib) == nil })
+	f.waitUntil("the balloon to inflate", func() bool { return f.guestMemory(t).BalloonMiB == mib })
 }
 
 // The test only marks memory. It never starts the host's ksmd.
@@ -70,6 +118,25 @@ func TestMergingAndHolding(t *testing.T) {
 	}
 	f.must(f.d.SetHeld(f.ctx(), task.ID, false))
 	f.condition(task, "running")
+
+	f.must(f.d.Update(f.ctx(), inFull(task)))
+	if score := procFile(h, "oom_score_adj"); score != procFile(&drivers.Handle{PID: os.Getpid()}, "oom_score_adj") {
+		t.Errorf("with all memory reserved, oom_score_adj is %q", score)
+	}
+}
+
+// The agent cannot end the hold of a VM without a QEMU.
+func TestSuspendingEndsAHold(t *testing.T) {
+	f := setUp(t)
+	task := f.overcommitted(f.idleVM(), 64)
+	f.start(task)
+	f.must(f.d.SetHeld(f.ctx(), task.ID, true))
+	f.condition(task, "paused")
+	f.act(task, drivers.ActionSuspend)
+	f.act(task, drivers.ActionResume)
+	if f.condition(task, "running"); f.guestMemory(task).Held {
+		t.Error("the resumed VM is still held")
+	}
 }
 
 // A guest can use all its memory, returns what it frees, and gives up its cache to the balloon. A migration empties the
@@ -80,29 +147,35 @@ func TestBalloon(t *testing.T) {
 	f.limitToReservation()
 	config := qemutest.With(qemutest.Machine(f.g,
 		"cd /dev/shm; head -c 1048576 /dev/urandom >m; for i in $(seq 32); do cat m; done >x; for i in 1 2 3 4 5 6; do cat x >$i; done; echo filled $(du -sm .)",
-		"sleep 8; rm 1 2 3 4 5 6 x; echo freed; sleep 6",
+		"read key; rm 1 2 3 4 5 6 x; read key",
 		"exec 3</dev/vda; dd if=/dev/vda of=/dev/null bs=1M count=200; echo cached; while sleep 1; do echo tick; done",
 	), drivertest.Config{"disk": block{"name": "data", "size": 256}})
 	from, to := f.overcommitted(config, 384), dest.overcommitted(config, 384)
-	f.start(from)
+	h := f.start(from)
+	enter := f.keyboard(from)
 	f.awaitConsole(from, "filled 225")
 	filled := f.usedMiB(from)
 	if reserved := from.Grant.ReservedMiB(); filled <= reserved+32 {
 		t.Fatalf("the VM uses %d MiB of the %d reserved, so the test proves nothing", filled, reserved)
 	}
+	enter()
 	f.waitUntil("the guest to report its free pages", func() bool { return f.usedMiB(from) < filled-128 })
+	enter()
 	f.awaitConsole(from, "cached")
 	f.waitUntil("the guest to report its cache as available", func() bool {
 		m := f.guestMemory(from)
 		return m.HasDriver && m.AvailableMiB != nil && *m.AvailableMiB > 240
 	})
-	cached := f.usedMiB(from)
-	f.must(f.d.SetBalloon(f.ctx(), from.ID, 224))
-	f.waitUntil("the balloon to inflate", func() bool { return f.guestMemory(from).BalloonMiB == 224 })
-	squeezed := f.usedMiB(from)
-	if t.Logf("MiB in use: %d filled, %d with a cache, %d with the balloon", filled, cached, squeezed); squeezed > cached-64 {
-		t.Error("the balloon has freed too little")
+	cached, resident := f.usedMiB(from), f.residentMiB(from, h)
+	if resident < 200+32 {
+		t.Fatalf("the guest occupies only %d MiB with its cache, so the test proves nothing", resident)
 	}
+	f.inflate(from, 224)
+	f.waitUntil("the guest to occupy only what the balloon leaves", func() bool { return f.residentMiB(from, h) <= 384-224 })
+	// The kernel frees a transparent hugepage that is partly in use only when it needs the memory.
+	freed := resident - (384 - 224)
+	f.waitUntil("the host to get the memory back", func() bool { return f.usedMiB(from) <= cached-freed/2 })
+	t.Logf("MiB in use: %d filled, %d with a cache, %d with the balloon, which has taken %d", filled, cached, f.usedMiB(from), freed)
 
 	offer := f.offerTo(dest, from, to)
 	f.must(f.d.Send(f.ctx(), from.ID, offer, func(drivers.MoveProgress) {
@@ -110,7 +183,7 @@ func TestBalloon(t *testing.T) {
 			t.Errorf("pausing the VM during its migration: %v", err)
 		}
 	}))
-	_, err := dest.d.Start(f.ctx(), to)
+	h, err := dest.d.Start(f.ctx(), to)
 	f.must(err)
 	dest.awaitConsole(to, "tick")
 	dest.waitUntil("the balloon to deflate", func() bool {
@@ -120,4 +193,10 @@ func TestBalloon(t *testing.T) {
 	if !f.guestMemory(from).Held {
 		t.Error("the VM was not paused during its migration")
 	}
+
+	// Nothing governs the balloon of a VM that has reserved everything.
+	dest.inflate(to, 32)
+	dest.restartAgent()
+	dest.must(dest.d.Recover(f.ctx(), inFull(to), h))
+	dest.waitUntil("the driver to empty the balloon", func() bool { return dest.guestMemory(to).BalloonMiB == 0 })
 }

@@ -36,6 +36,8 @@ type task struct {
 	sent atomic.Bool
 	// shutdowns counts the calls that wait for the guest to shut down.
 	shutdowns atomic.Int32
+	// holdEnded is the Unix time at which the last pause for lack of memory ended.
+	holdEnded atomic.Int64
 	// agentLock serializes access to the guest agent, which serves one client at a time.
 	agentLock chan struct{}
 	// forwardLock is held while a temporary forward exists (dialUser).

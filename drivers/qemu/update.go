@@ -2,6 +2,7 @@ package qemu
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -212,7 +213,7 @@ func (u *updater) run(ctx context.Context) error {
 		return err
 	}
 	u.r.Machine.Settle(u.want)
-	if err := placeThreads(ctx, u.mon, u.r.PID, u.r.Machine, u.spec.Standby); err != nil {
+	if err := errors.Join(rankForOOM(u.spec, u.r.PID), placeThreads(ctx, u.mon, u.r.PID, u.r.Machine, u.spec.Standby)); err != nil {
 		return err
 	}
 	return u.finish()
