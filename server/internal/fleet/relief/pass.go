@@ -51,13 +51,23 @@ func (p *pass) relieve(ctx context.Context, n *berthv1.Node) (obstacle string) {
 		if a.GetNodeId() != n.GetId() || !a.Wanted() || a.Terminal() {
 			continue
 		}
-		reason := p.move(ctx, a, vm, destinations)
+		reason := p.move(ctx, a, needsOf(a, vm, m), destinations)
 		if reason == "" {
 			return ""
 		}
 		obstacle = cmp.Or(obstacle, reason)
 	}
 	return obstacle
+}
+
+// needsOf returns the MiB that a VM will use on another node, where its balloon is empty and its pages are not merged. A
+// merged page counts for only one of the VMs that share it.
+func needsOf(a *berthv1.Alloc, vm *berthv1.VMMemory, node *berthv1.NodeMemory) uint64 {
+	needs := vm.GetUsedMib() + vm.GetBalloonMib()
+	if vm.GetMergeable() {
+		needs += node.GetMergedMib()
+	}
+	return max(min(needs, scheduler.UseOf(a.GetAssignment()).MemoryMiB), vm.GetUsedMib())
 }
 
 // byUrgency returns the VMs in the order in which they should leave: paused ones, then the smallest that ends the shortage,
@@ -93,6 +103,7 @@ func (p *pass) busy(nodeID string) bool {
 		for next := range p.view.AllocsByJob(a.GetNamespace(), a.GetJob()) {
 			if next.GetPreviousAlloc() == a.GetId() && next.GetIncoming() && next.Wanted() && !next.Terminal() {
 				p.moving[nodeID], p.moving[next.GetNodeId()] = p.now, p.now
+				p.attempts[attempt{a.GetId(), next.GetNodeId()}] = outcome{at: p.now} // a failure counts from its end
 			}
 		}
 	}
@@ -136,8 +147,8 @@ func (p *pass) hasOvercommittedVMs(nodeID string) bool {
 }
 
 // move offers a VM to the destinations that can hold it. It returns why it stays, or "" if it has left or may leave soon.
-func (p *pass) move(ctx context.Context, a *berthv1.Alloc, vm *berthv1.VMMemory, destinations []destination) (obstacle string) {
-	name, needs := a.GetNamespace()+"/"+a.Name(), vm.GetUsedMib()+vm.GetBalloonMib()
+func (p *pass) move(ctx context.Context, a *berthv1.Alloc, needs uint64, destinations []destination) (obstacle string) {
+	name := a.GetNamespace() + "/" + a.Name()
 	for _, t := range a.GetTasks() {
 		if t.GetStays() != nil {
 			return fmt.Sprintf("%s cannot migrate live: %s", name, t.GetStays().GetReason())
