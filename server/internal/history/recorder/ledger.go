@@ -127,7 +127,7 @@ func (l *ledger) amountOf(grant *berthv1.Assignment) amount {
 	if grant != l.lastGrant {
 		t, spare := usage.TotalsOf(grant), grant.GetBestEffort()
 		l.lastGrant, l.lastAmount = grant, amount{
-			cpuMilli: int64(t.GetCpuMilli()) + int64(spare.GetCpuMilli()), memoryMiB: int64(t.GetMemoryMib() + spare.GetMemoryMib()),
+			cpuMilli: int64(t.GetCpuMilli()) + int64(spare.GetCpuMilli()), memoryMiB: int64(t.GetMemoryMib() + spare.GetMemoryMib() + grant.OvercommittedMiB()),
 			gpuMilli: int64(t.GetGpuMilli()), gpuAllocs: int64(min(t.GetGpuMilli(), 1)), storageMiB: int64(grant.GetDiskMib()),
 		}
 	}
