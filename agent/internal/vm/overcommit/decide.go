@@ -105,6 +105,8 @@ type decider struct {
 	escalated bool
 	// baseline is the use of each VM when the headroom fell below the floor.
 	baseline map[string]int64
+	// resumedAt is the size of each VM's balloon when the VM was last resumed during this shortage.
+	resumedAt map[string]uint64
 }
 
 func (s *decider) decide(r *reading, now time.Time) *decision {
@@ -118,9 +120,9 @@ func (s *decider) decide(r *reading, now time.Time) *decision {
 	deficit := min(w.high-headroom, excess) // VMs within their reservations are not the cause
 	switch {
 	case deficit <= 0:
-		s.shortSince, s.escalated = time.Time{}, false
+		s.shortSince, s.escalated, s.resumedAt = time.Time{}, false, nil
 	case s.shortSince.IsZero() && (headroom < w.low || r.stall >= stallPercent || anyHeld):
-		s.shortSince = now
+		s.shortSince, s.resumedAt = now, map[string]uint64{}
 	}
 	d := &decision{balloons: map[*vm]int64{}, held: s.hold(r, w, headroom), spare: max(headroom-w.high-ballooned, 0)}
 	var wanted int64 // from each VM that exceeds its reservation; negative returns memory
@@ -148,6 +150,8 @@ func (v *vm) balloon(wanted int64) int64 {
 		size = 0
 	case v.slack() < 0:
 		size += 2 * v.slack()
+	case wanted > 0 && v.Held: // it may get only a moment to inflate
+		size += min(v.slack()/2, v.reclaimable())
 	case wanted > 0:
 		size += min(wanted, step, v.slack()/2, v.reclaimable())
 	case wanted < 0:
@@ -162,22 +166,32 @@ func (v *vm) balloon(wanted int64) int64 {
 // itself has memory. VMs resume one at a time.
 func (s *decider) hold(r *reading, w watermarks, headroom int64) map[*vm]bool {
 	held, baseline, resumed := map[*vm]bool{}, map[string]int64{}, false
+	free := r.available + r.evictable
 	for _, v := range r.vms {
 		switch {
 		case v.excess() == 0:
+		case v.Held && !resumed && (headroom >= w.low || free >= w.floor/2 && s.mayInflate(v)):
+			if resumed = true; s.resumedAt != nil {
+				s.resumedAt[v.id] = v.BalloonMiB
+			}
 		case headroom < w.floor:
 			before, known := s.baseline[v.id]
 			if !known || v.used < before {
 				before = v.used
 			}
 			baseline[v.id] = before
-			held[v] = v.Held || v.used > before+growthSlack || r.available+r.evictable < w.floor
-		case v.Held && headroom >= w.low && !resumed:
-			resumed = true
+			held[v] = v.Held || v.used > before+growthSlack || free < w.floor
 		default:
 			held[v] = v.Held
 		}
 	}
 	s.baseline = baseline
 	return held
+}
+
+// mayInflate reports whether a paused VM should run to give up its caches, which only a running guest can do. It gets
+// another turn only if it has used the last one.
+func (s *decider) mayInflate(v *vm) bool {
+	before, tried := s.resumedAt[v.id]
+	return v.reclaimable() > growthSlack && (!tried || v.BalloonMiB > before+growthSlack)
 }

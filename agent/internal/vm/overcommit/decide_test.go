@@ -102,6 +102,36 @@ func TestOnlyGrowingVMsArePaused(t *testing.T) {
 	step(2500, "")
 }
 
+// A guest that fills its cache faster than its balloon inflates must not stay paused on a node that no VM can leave.
+func TestPausedVMsGiveUpTheirCaches(t *testing.T) {
+	for name, c := range map[string]struct {
+		available int64
+		inflates  bool
+		turns     int
+		held      bool
+	}{
+		"the guest inflates its balloon": {available: 700, inflates: true, turns: 1},
+		"the guest ignores its balloon":  {available: 700, turns: 1, held: true},
+		"the host has nothing left":      {available: 400, inflates: true, held: true},
+	} {
+		var s decider
+		v, turns := guest("a", 8000, 7000), 0
+		for range 20 {
+			d := s.decide(node(c.available+int64(v.BalloonMiB), v), time.Now())
+			if v.Held && !d.held[v] {
+				turns++
+			}
+			if v.Held = d.held[v]; !v.Held && c.inflates {
+				size := d.balloons[v]
+				v.BalloonMiB, v.used, v.AvailableMiB = uint64(size), 8000-size, new(uint64(7000-size))
+			}
+		}
+		if turns != c.turns || v.Held != c.held {
+			t.Errorf("%s: the VM was resumed %d times, and held is %v", name, turns, v.Held)
+		}
+	}
+}
+
 func TestDecisionsRespectReservations(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s decider

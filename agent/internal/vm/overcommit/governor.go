@@ -64,6 +64,7 @@ type Governor struct {
 	decider  decider
 	targets  map[string]int64 // the balloon sizes that were last requested, by task ID
 	reportAt time.Time
+	warned   bool // of errCannotUnmerge
 }
 
 // New returns a governor, and starts nothing.
@@ -161,23 +162,23 @@ func (g *Governor) survey() (overcommitted, hasVMs bool) {
 	return overcommitted, hasVMs
 }
 
-// apply sets the pauses and balloons, and reports whether all calls have succeeded.
+// apply sets the balloons and pauses, and reports whether all calls have succeeded. A VM that resumes finds its balloon set.
 func (g *Governor) apply(ctx context.Context, r *reading, d *decision) bool {
 	var failures error
 	targets := map[string]int64{}
 	for _, v := range r.vms {
-		if held := d.held[v]; held != v.Held {
-			err := v.driver.SetHeld(ctx, v.id, held)
-			if failures = errors.Join(failures, err); err == nil {
-				v.Held = held
-				g.cfg.Log.Warn("paused or resumed a VM because of the node's memory", "task", v.id, "paused", held)
-			}
-		}
 		size, requested := d.balloons[v], g.targets[v.id]
 		if targets[v.id] = requested; size != requested || size != int64(v.BalloonMiB) {
 			err := v.driver.SetBalloon(ctx, v.id, uint64(size))
 			if failures = errors.Join(failures, err); err == nil {
 				targets[v.id] = size
+			}
+		}
+		if held := d.held[v]; held != v.Held {
+			err := v.driver.SetHeld(ctx, v.id, held)
+			if failures = errors.Join(failures, err); err == nil {
+				v.Held = held
+				g.cfg.Log.Warn("paused or resumed a VM because of the node's memory", "task", v.id, "paused", held)
 			}
 		}
 	}
@@ -199,6 +200,11 @@ func (g *Governor) merge(ctx context.Context, r *reading, policy *berthv1.NodePo
 		g.cfg.Log.Debug("cannot change which VMs are mergeable", "error", err)
 		obstacle = err.Error()
 	}
+	stuck := errors.Is(err, errCannotUnmerge)
+	if stuck && !g.warned { // a node that overcommits nothing reports no obstacle
+		g.cfg.Log.Warn("ksmd stays stopped until the node has more free memory", "error", err)
+	}
+	g.warned = stuck
 	return obstacle, err
 }
 

@@ -86,7 +86,7 @@ func (r *reading) report(d *decision) *berthv1.NodeMemory {
 	for _, v := range r.vms {
 		if v.overcommitted > 0 {
 			m.Vms = append(m.Vms, &berthv1.VMMemory{
-				AllocId: v.alloc, Task: v.task, UsedMib: uint64(v.used), BalloonMib: v.BalloonMiB,
+				AllocId: v.alloc, Task: v.task, UsedMib: uint64(v.used), BalloonMib: min(v.BalloonMiB, uint64(v.overcommitted)), // a guest can claim any size
 				NoBalloonDriver: !v.HasDriver, Paused: v.Held, Mergeable: v.Mergeable,
 			})
 		}

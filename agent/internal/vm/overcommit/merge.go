@@ -80,8 +80,11 @@ func (m *merger) startCount() uint64 {
 	return m.starts
 }
 
-// errOutdated means that a task has started since the reading.
-var errOutdated = errors.New("a task has just started")
+var (
+	// errOutdated means that a task has started since the reading.
+	errOutdated      = errors.New("a task has just started")
+	errCannotUnmerge = errors.New("the node lacks the memory to unmerge VMs that may no longer be merged")
+)
 
 // unlessOutdated calls change with the lock held, unless the count of starts has changed.
 func (m *merger) unlessOutdated(starts uint64, change func() error) error {
@@ -137,7 +140,7 @@ func (m *merger) unmerge(ctx context.Context, r *reading, v *vm) error {
 	}
 	needed := min(m.ksmd.mergedMiB(), v.size)
 	if needed > 0 && needed > r.available-r.watermarks().floor {
-		return errors.New("the node lacks the memory to unmerge VMs that may no longer be merged")
+		return errCannotUnmerge
 	}
 	if err := v.driver.SetMergeable(ctx, v.id, false); err != nil {
 		return err
