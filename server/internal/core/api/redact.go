@@ -146,6 +146,8 @@ func (c *call) redactText(m proto.Message) {
 		if isHiddenImage(p, c.api.store.View(), m.GetImage()) {
 			m.Image = rpc.Hidden
 		}
+	case *berthv1.NodeUsage:
+		redactMemory(p, m)
 	case *berthv1.Resource:
 		redactStatus(m)
 	case *berthv1.Image:
@@ -158,6 +160,20 @@ func (c *call) redactText(m proto.Message) {
 		view := c.api.store.View()
 		m.AwaitedAllocs = slices.DeleteFunc(m.AwaitedAllocs, func(id string) bool { return !visible(p, view.Alloc(id)) })
 		m.InstanceDisks = slices.DeleteFunc(m.InstanceDisks, func(d *berthv1.RetainedDisk) bool { return !visible(p, view.Alloc(d.GetId())) })
+	}
+}
+
+// redactMemory removes the measurements of the VMs that the caller may not see, and of what merging them saves.
+func redactMemory(p acl.Permissions, usage *berthv1.NodeUsage) {
+	m := usage.GetMemory()
+	if m == nil {
+		return
+	}
+	m.Vms = slices.DeleteFunc(m.Vms, func(vm *berthv1.VMMemory) bool {
+		return !slices.ContainsFunc(usage.GetAllocs(), func(a *berthv1.Alloc) bool { return a.GetId() == vm.GetAllocId() && visible(p, a) })
+	})
+	if !slices.ContainsFunc(m.GetVms(), (*berthv1.VMMemory).GetMergeable) {
+		m.MergedMib = 0
 	}
 }
 

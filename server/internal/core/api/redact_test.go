@@ -72,3 +72,16 @@ func TestHistoryIsNotRedactedAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestTenantsSeeTheMemoryOfTheirOwnVMs(t *testing.T) {
+	own, rival := &berthv1.VMMemory{AllocId: "a", UsedMib: 1}, &berthv1.VMMemory{AllocId: "b", UsedMib: 2, Mergeable: true}
+	all := &berthv1.NodeMemory{MergedMib: 5, Vms: []*berthv1.VMMemory{own, rival, {AllocId: "gone"}}}
+	usage := &berthv1.NodeUsage{Allocs: []*berthv1.Alloc{{Id: "a", Namespace: "shop"}, {Id: "b", Namespace: "rival"}}, Memory: all}
+	for role, want := range map[string]*berthv1.NodeMemory{
+		"viewer": all, "admin:shop": {Vms: []*berthv1.VMMemory{own}}, "admin:rival": {MergedMib: 5, Vms: []*berthv1.VMMemory{rival}},
+	} {
+		if got := redacted(&call{permissions: acl.Compile([]string{role}, nil)}, usage).GetMemory(); !proto.Equal(got, want) {
+			t.Errorf("%s sees %v, want %v", role, got, want)
+		}
+	}
+}
