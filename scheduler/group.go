@@ -126,7 +126,7 @@ func CompileWith(job *berthv1.Job, group *berthv1.Group, o Options) (*Group, err
 	}
 	g.req.NameGPUType(job.GetSlurm().GetOptions().GetGpuModel())
 	if g.req.OvercommitMemory(group, o.VMMemoryRatio); g.req.OvercommittedMiB > 0 {
-		g.checks.overcommitsMemory = true
+		g.checks.vmMemoryMiB = g.req.Total.Memory + g.req.OvercommittedMiB
 		g.checks.computeKey()
 	}
 	g.shape, g.patience = index.ShapeOf(g.req), patienceOf(g)

@@ -37,6 +37,17 @@ func TestVMMemoryRatio(t *testing.T) {
 	}
 }
 
+func TestVMIsNoLargerThanItsNode(t *testing.T) {
+	f, _ := offeringFleet(t, nil)
+	quartered := Options{VMMemoryRatio: 4}
+	huge := balloonVMs(t, 8192, quartered, nil)
+	wantPlaced(t, f, huge, 0, "that the VM may use")
+	placed, _ := Place(f, []*Ask{balloonVMs(t, 2048, quartered, nil).first()})
+	if f.CanResize(huge.Group, &berthv1.Alloc{Namespace: "default", Job: "vms", Group: "g", NodeId: "n1", Assignment: placed[0].Assignment}) {
+		t.Error("a VM grows beyond its node")
+	}
+}
+
 func TestQuotaCountsOvercommittedMemory(t *testing.T) {
 	f, _ := offeringFleet(t, nil)
 	f.SetQuota("default", &berthv1.Quota{MemoryMib: 2400}, noAllocs)
@@ -66,6 +77,7 @@ func TestSomeVMsReserveEverything(t *testing.T) {
 		"cores":       func(_ *berthv1.Group, t *berthv1.Task) { t.Resources.Cores = 1 },
 		"mount":       func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts = []*berthv1.VolumeMount{{Volume: "v"}} },
 		"single cell": func(g *berthv1.Group, _ *berthv1.Task) { g.Topology = &berthv1.TopologyPolicy{Policy: "single"} },
+		"time share":  func(g *berthv1.Group, _ *berthv1.Task) { g.TimeShare = &berthv1.TimeShareMembership{} },
 		"best effort": func(g *berthv1.Group, _ *berthv1.Task) { g.BestEffort = true },
 	} {
 		if got := balloonVMs(t, 1024, Options{VMMemoryRatio: 2}, edit).Group.req.OvercommittedMiB; got != 0 {

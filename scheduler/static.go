@@ -40,9 +40,8 @@ type staticChecks struct {
 	bestEffort    bool
 	vmThreads     int // the CPU threads that the largest overcommitted VM needs, or 0
 	vm            vmChecks
+	vmMemoryMiB   uint64 // the full memory of a group with overcommitted VMs, or 0
 	key           string
-
-	overcommitsMemory bool
 }
 
 type affinity struct {
@@ -82,8 +81,8 @@ func (s *staticChecks) computeKey() {
 	if s.bestEffort {
 		b.WriteString(" best-effort")
 	}
-	if s.overcommitsMemory {
-		b.WriteString(" overcommitted")
+	if s.vmMemoryMiB > 0 {
+		fmt.Fprintf(&b, " memory=%d", s.vmMemoryMiB)
 	}
 	if s.vmThreads > 0 {
 		fmt.Fprintf(&b, " threads=%d", s.vmThreads)
@@ -182,8 +181,7 @@ func (s *staticChecks) overcommitFailures(n *berthv1.Node, yield func(name, deta
 	if why := vmSizeFailure(n, s.vmThreads); why != "" && !yield(explain.VMSize, why) {
 		return
 	}
-	if s.overcommitsMemory && n.AgentFeatureLevel() < berthv1.MemoryOvercommitLevel &&
-		!yield(explain.VMHardware, "agent must be upgraded to overcommit memory") {
+	if why := vmMemoryFailure(n, s.vmMemoryMiB); why != "" && !yield(explain.VMSize, why) {
 		return
 	}
 	if s.bestEffort {

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -32,9 +33,11 @@ func (x *reader) describeMemory(info *berthv1.VMInfo, i instance, a *berthv1.All
 	}
 	if info.GetOvercommittedMib() == 0 {
 		if !a.Stopped() && overcommitsMemory(x.view, i.job.GetNodePool()) {
-			if info.OvercommitObstacle = i.group.OvercommitObstacle(i.task); info.GetOvercommitObstacle() == "" {
-				info.OvercommitObstacle = "it has not been started or moved since the pool began to overcommit"
+			otherwise := "it has not been started or moved since the pool began to overcommit"
+			if i.group.GetTimeShare() != nil {
+				otherwise = "its group takes part in a time share"
 			}
+			info.OvercommitObstacle = cmp.Or(i.group.OvercommitObstacle(i.task), otherwise)
 		}
 		return
 	}
