@@ -3,6 +3,8 @@ package scheduler
 import (
 	"slices"
 	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Hold reserves capacity for a pending job while the allocations that block the job exit. On each
@@ -180,3 +182,21 @@ func (h *Hold) blockers(yield func(*blocker) bool) {
 		}
 	}
 }
+
+// HoldFor reserves the grants of planned allocations on one node, apart from what the leaving allocations on that
+// node still hold.
+func (f *Fleet) HoldFor(planned, leaving []*berthv1.Alloc, now time.Time) *Hold {
+	ways := make([]Way, len(planned))
+	for i, a := range planned {
+		ways[i] = Way{NodeID: a.GetNodeId(), placement: Placement{Assignment: a.GetAssignment()}}
+	}
+	for _, a := range leaving {
+		ways[0].Victims = append(ways[0].Victims, Holder{Alloc: a})
+	}
+	h := f.newHold([]*Ask{{Group: &Group{Key: groupOf(planned[0])}}}, ways, now)
+	h.install()
+	return h
+}
+
+// Broken reports whether the hold was released, or one of its nodes was removed or has other hardware.
+func (h *Hold) Broken() bool { return h == nil || h.broken }

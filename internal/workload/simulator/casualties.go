@@ -10,52 +10,52 @@ import (
 // maxExplained limits the explanations in one Outcome.
 const maxExplained = 16
 
-// outcome completes a recovery. The requests that are still pending become casualties.
+// outcome completes a recovery. The requests without a node become casualties.
 func (r *recovery) outcome() *Outcome {
 	explained := 0
-	for _, w := range r.admit(true) {
-		if len(w.rest()) == 0 {
+	for _, q := range r.unplaced {
+		if len(q.rest()) == 0 {
 			continue
 		}
-		if w.Expected && explained < maxExplained && r.explanations > 0 {
+		if q.Expected && explained < maxExplained && r.explanations > 0 {
 			explained++
 			r.explanations--
-			r.started(w.Request, w.place(r.fleet, true))
+			r.place(q, true)
 		}
-		r.giveUp(w)
+		r.giveUp(q)
 	}
-	slices.SortStableFunc(r.casualties, func(a, b Casualty) int { return cmp.Compare(b.Priority, a.Priority) })
-	restarts := slices.DeleteFunc(r.restarts, func(x Restart) bool {
+	slices.SortStableFunc(r.out.Casualties, func(a, b Casualty) int { return cmp.Compare(b.Priority, a.Priority) })
+	r.out.Restarts = slices.DeleteFunc(r.out.Restarts, func(x Restart) bool {
 		_, evicted := r.preemptors[x.Alloc.GetId()]
 		return evicted
 	})
-	return &Outcome{Restarts: restarts, Casualties: r.casualties}
+	return new(r.out)
 }
 
 // giveUp records the remaining instances of a request as casualties.
-func (r *recovery) giveUp(w *waiter) {
-	if len(w.rest()) == 0 {
+func (r *recovery) giveUp(q *Request) {
+	if len(q.rest()) == 0 {
 		return
 	}
 	cause, detail := NoCapacity, "no other node has enough free capacity"
-	switch asks := w.asks(false); {
-	case w.failure.OverQuota:
+	switch asks := q.asks(false); {
+	case q.failure.OverQuota:
 		cause, detail = OverQuota, "the project's quota is used up"
 	case !r.fleet.Admits(asks[0]) || !r.fleet.CanEverFit(asks):
 		cause, detail = NoMatch, "no other node meets its requirements"
 	}
-	if obstacle := mainObstacle(w.failure.Explanation); obstacle != "" {
+	if obstacle := mainObstacle(q.failure.Explanation); obstacle != "" {
 		detail += " (" + obstacle + ")"
 	}
-	for _, i := range w.rest() {
+	for _, i := range q.rest() {
 		c := Casualty{
-			Alloc: cmp.Or(r.origin(i.Previous), i.Next), Cause: cause, Expected: w.Expected, Detail: detail,
-			Explanation: w.failure.Explanation, PreemptedBy: r.preemptors[i.Previous.GetId()], Priority: w.Priority,
+			Alloc: cmp.Or(r.origin(i.Previous), i.Next), Cause: cause, Expected: q.Expected, Detail: detail,
+			Explanation: q.failure.Explanation, PreemptedBy: r.preemptors[i.Previous.GetId()], Priority: q.Priority,
 		}
 		if c.PreemptedBy != "" {
 			c.Cause, c.Detail = Preempted, "work of higher priority preempts it, and "+detail
 		}
-		r.casualties = append(r.casualties, c)
+		r.out.Casualties = append(r.out.Casualties, c)
 	}
 }
 

@@ -51,7 +51,6 @@ const explainedNodes = 500_000
 func NewCluster(fleet *scheduler.Fleet, nodes map[string]*berthv1.Node, rules Rules, now time.Time) *Cluster {
 	c := &Cluster{fleet: fleet, nodes: nodes, rules: rules, now: now, holders: map[string][]scheduler.Holder{}}
 	c.explanations = max(maxExplained, explainedNodes/max(len(nodes), 1))
-	fleet.SetHolders(c.holdersOn, func() time.Time { return now })
 	return c
 }
 

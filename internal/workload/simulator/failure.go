@@ -15,17 +15,23 @@ import (
 func (c *Cluster) Fail(ctx context.Context, nodeIDs []string) (*Outcome, error) {
 	nodeIDs = slices.DeleteFunc(distinct(nodeIDs), c.silent)
 	c.markDown(nodeIDs, c.now)
-	slowed, allocs := c.rules.Pace(nodeIDs), c.active(nodeIDs)
-	for _, a := range allocs {
-		c.change(a, withState(a, berthv1.Alloc_run, berthv1.Alloc_unknown))
-	}
-	requests, casualties := c.rules.Successors(allocs)
-	o, err := c.Place(ctx, requests, casualties)
+	slowed := c.rules.Pace(nodeIDs)
+	o, err := c.Restart(ctx, c.active(nodeIDs))
 	if err != nil {
 		return nil, err
 	}
 	o.Slowed = slowed
 	return o, nil
+}
+
+// Restart places the successors of active allocations on silent nodes.
+func (c *Cluster) Restart(ctx context.Context, allocs []*berthv1.Alloc) (*Outcome, error) {
+	for _, a := range allocs {
+		a = c.Current(a)
+		c.change(a, withState(a, berthv1.Alloc_run, berthv1.Alloc_unknown))
+	}
+	requests, casualties := c.rules.Successors(allocs)
+	return c.Place(ctx, requests, casualties)
 }
 
 // Remove is like Fail, and then treats the failure as long past.
@@ -86,40 +92,3 @@ func (c *Cluster) Drain(ctx context.Context, nodeIDs []string) (*Outcome, error)
 }
 
 func distinct(ids []string) []string { return slices.Compact(slices.Sorted(slices.Values(ids))) }
-
-// Place places requests as the servers do after a failure. First each gets the free capacity that it
-// fits in, in order. The others then preempt when they are due. The outcome includes the casualties given.
-func (c *Cluster) Place(ctx context.Context, requests []*Request, casualties []Casualty) (*Outcome, error) {
-	r := &recovery{Cluster: c, origins: map[string]*berthv1.Alloc{}, preemptors: map[string]string{}, casualties: casualties}
-	defer r.releaseClaims()
-	for _, q := range requests {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-		if r.started(q, q.Earmark(c.fleet)); len(q.rest()) > 0 || q.Whole {
-			r.pending = append(r.pending, &waiter{Request: q})
-		}
-	}
-	for _, at := range timeline(requests, len(r.pending) > 0) {
-		r.advance(at, requests)
-		r.settle(ctx)
-	}
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	o := r.outcome()
-	c.checkMemory(o)
-	return o, nil
-}
-
-// timeline returns the times at which the servers act on requests, or none unless some are pending.
-func timeline(requests []*Request, pending bool) (times []time.Duration) {
-	if !pending {
-		return nil
-	}
-	for _, q := range requests {
-		times = append(times, q.Asked, q.Due, min(q.Lost, MaxWait))
-	}
-	slices.Sort(times)
-	return slices.Compact(times)
-}

@@ -54,7 +54,7 @@ func (c *Cluster) Worsens(ctx context.Context, all bool, change func() (*Outcome
 		}
 	}
 	rollback()
-	defer c.silence()()
+	defer c.Silence()()
 	for _, s := range suspects {
 		before := &Outcome{}
 		if c.nodes[s.NodeID] != nil {
@@ -69,8 +69,8 @@ func (c *Cluster) Worsens(ctx context.Context, all bool, change func() (*Outcome
 	return out, nil
 }
 
-// silence turns explanations off until restore is called.
-func (c *Cluster) silence() (restore func()) {
+// Silence turns explanations off until restore is called.
+func (c *Cluster) Silence() (restore func()) {
 	left := c.explanations
 	c.explanations = 0
 	return func() { c.explanations = left }
@@ -120,7 +120,7 @@ type copies struct {
 // Headroom counts copies of a job. requests adds the copy with a number to the rules, and returns its requests.
 func (c *Cluster) Headroom(ctx context.Context, requests func(i int) []*Request) (h Headroom, err error) {
 	defer c.Mark()()
-	defer c.silence()()
+	defer c.Silence()()
 	s := &copies{Cluster: c, requests: requests, ids: map[string]bool{}}
 	for len(s.ids) < MaxHeadroom && ctx.Err() == nil && s.add() {
 	}

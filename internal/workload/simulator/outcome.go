@@ -13,6 +13,8 @@ type Outcome struct {
 	Restarts []Restart
 	// Casualties lists the instances that do not, highest priority first.
 	Casualties []Casualty
+	// Exits lists the allocations on reachable nodes that end for the sake of the restarts.
+	Exits []Exit
 	// Slowed is set if so many nodes fail that the servers pace the restarts.
 	Slowed bool
 }
@@ -40,10 +42,21 @@ type Restart struct {
 	Previous *berthv1.Alloc
 	// Alloc is the simulated allocation.
 	Alloc *berthv1.Alloc
-	// After is the time from the node being marked down until the instance is placed.
-	After time.Duration
+	// After is the time from the node being marked down until the instance is placed, and Due until it may preempt.
+	After, Due time.Duration
+	// AwaitsExits is set if the instance may need the capacity of the Exits on its node.
+	AwaitsExits bool
+	// Shared is set if the instance uses capacity that the other side of its time share lends.
+	Shared bool
 	// Live is set if a drain migrates the instance live.
 	Live bool
+}
+
+// Exit is an allocation that is preempted, stops with its gang, or is stopping already.
+type Exit struct {
+	Alloc *berthv1.Alloc
+	// By is a simulated allocation of the job that preempts it, or nil.
+	By *berthv1.Alloc
 }
 
 // Casualty is an instance that gets no node.

@@ -62,20 +62,6 @@ type Instance struct {
 
 func (q *Request) rest() []Instance { return q.Instances[q.placed:] }
 
-// Earmark places the instances that fit without preemption, now or once their predecessors are lost,
-// and returns them. The servers call it when nodes fail, as a simulation does.
-func (q *Request) Earmark(f *scheduler.Fleet) []Instance {
-	if q.place(f, false); len(q.rest()) > 0 && q.Lost > 0 && q.Lost <= MaxWait {
-		for _, i := range q.Instances {
-			gone := lost(i.Previous)
-			f.ChangeAlloc(i.Previous, gone)
-			defer f.ChangeAlloc(gone, i.Previous)
-		}
-		q.place(f, false)
-	}
-	return q.Instances[:q.placed]
-}
-
 // asks returns the asks for the instances that have no node.
 func (q *Request) asks(explain bool) []*scheduler.Ask {
 	asks := q.Bind()

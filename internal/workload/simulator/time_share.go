@@ -36,5 +36,5 @@ func (r *recovery) placeShared(q *Request) {
 			r.record(a, after)
 		}
 	}
-	r.started(q, q.Instances[first:q.placed])
+	r.started(q, q.Instances[first:q.placed], true)
 }

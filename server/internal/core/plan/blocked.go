@@ -186,8 +186,8 @@ func (l *Loop) leaveQueue(j *job) {
 	delete(l.awaited, j)
 	j.ageClaims()
 	l.releaseClaims(j)
-	for key := range j.earmarks {
-		l.releaseEarmark(j, key)
+	for _, e := range j.earmarks {
+		l.releaseEarmark(e)
 	}
 	if l.head != nil && l.head.job == j {
 		l.releaseHead()

@@ -88,7 +88,7 @@ func (l *Loop) applyChanges(now time.Time) {
 	l.updateQuotas(now, l.allocsIn)
 	l.updateUsers()
 	l.updateCaps()
-	l.earmarkRestarts(silenced, now)
+	l.planRestarts(silenced, now)
 }
 
 // silences reports whether a change makes a node unreachable.
@@ -194,7 +194,7 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 		delete(l.nodes, id)
 		l.drains.NodeChanged(id, nil)
 		for _, a := range slices.Clone(l.occupancy.earmarks[id]) {
-			l.releaseEarmark(l.jobs[jobOfAlloc(a)], instanceOf(nil, a))
+			l.releaseEarmark(l.earmarkAt(a))
 		}
 		l.fleet.RemoveNode(id)
 		l.occupancy.removeNode(id)

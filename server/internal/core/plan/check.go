@@ -32,7 +32,7 @@ func NewCheck(view *state.View, now time.Time) *Check {
 	for n := range view.Nodes("") {
 		nodes[n.GetId()] = n
 	}
-	rules := newCheckRules(newRestarter(newOverlay(view, nodes), fleetOf(view, now), now))
+	rules := newCheckRules(newRestarter(newOverlay(view, nodes), fleetOf(view, now), now), newOccupancy(func() *state.View { return view }))
 	return &Check{rules: rules, cluster: simulator.NewCluster(rules.fleet, nodes, rules, now)}
 }
 

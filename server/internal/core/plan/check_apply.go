@@ -51,7 +51,7 @@ func (c *Check) Apply(ctx context.Context, h Hypothesis) (*simulator.Outcome, er
 			return nil, err
 		}
 		all.Restarts, all.Casualties = append(all.Restarts, o.Restarts...), append(all.Casualties, o.Casualties...)
-		all.Slowed = all.Slowed || o.Slowed
+		all.Exits, all.Slowed = append(all.Exits, o.Exits...), all.Slowed || o.Slowed
 	}
 	slices.SortStableFunc(all.Casualties, func(a, b simulator.Casualty) int { return cmp.Compare(b.Priority, a.Priority) })
 	return all, nil

@@ -29,6 +29,9 @@ func (s *submission) add(r *restarter, spec *berthv1.Job, asks []reconcile.Ask) 
 		successors[i].Ask = ask
 	}
 	requests, invalid := r.requests(spec, successors)
+	for _, q := range requests {
+		q.Whole = false // the asks cover the gang
+	}
 	s.requests, s.invalid = append(s.requests, requests...), append(s.invalid, invalid...)
 }
 
@@ -198,7 +201,7 @@ func (c *Check) placeWaiting(ctx context.Context, h *Hypothesis) (*simulator.Out
 		}
 	}
 	for _, q := range s.requests {
-		q.Preempts, q.Whole = false, false
+		q.Preempts = false
 	}
 	return c.place(ctx, s)
 }

@@ -9,11 +9,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
-	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/outage"
 )
 
-// checkRules implements simulator.Rules for a view.
+// checkRules implements simulator.Rules for a view, or for the state of a loop.
 type checkRules struct {
 	*restarter
 	occupancy *occupancy
@@ -26,10 +25,10 @@ type checkRules struct {
 	gained map[scheduler.GroupKey]int
 }
 
-func newCheckRules(r *restarter) *checkRules {
+func newCheckRules(r *restarter, occupancy *occupancy) *checkRules {
 	view := r.state.View
 	c := &checkRules{
-		restarter: r, occupancy: newOccupancy(func() *state.View { return view }), limits: limitsCache{},
+		restarter: r, occupancy: occupancy, limits: limitsCache{},
 		lowest: math.MaxUint32, gained: map[scheduler.GroupKey]int{},
 	}
 	r.preempts = func(spec *berthv1.Job) bool { return spec.GetPriority() > c.lowest && c.limits.preempts(view, spec) }
@@ -68,10 +67,11 @@ func yields(g *berthv1.Group) bool { return g.GetBestEffort() || g.GetScaling().
 func (c *checkRules) Allocs(nodeID string) (allocs []*berthv1.Alloc) {
 	for row := range c.state.View.AllocRowsByNode(nodeID) {
 		if row.HoldsGrant() {
-			allocs = append(allocs, row.Alloc())
+			a := row.Alloc()
+			allocs = append(allocs, c.occupancy.resizing[a.GetId()].resized(a))
 		}
 	}
-	return allocs
+	return append(allocs, c.occupancy.earmarks[nodeID]...)
 }
 
 // Holder implements simulator.Rules.
@@ -131,6 +131,9 @@ func (c *checkRules) Pace(failed []string) bool {
 // Successors implements simulator.Rules.
 func (c *checkRules) Successors(allocs []*berthv1.Alloc) (requests []*simulator.Request, casualties []simulator.Casualty) {
 	for _, d := range c.inRestartOrder(allocs) {
+		if !c.visit(d.spec) {
+			continue
+		}
 		asked, refused := c.successors(d)
 		requests, casualties = append(requests, asked...), append(casualties, refused...)
 	}

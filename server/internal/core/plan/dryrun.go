@@ -52,6 +52,7 @@ func (l *Loop) copyHolds(d *dryRun, sets []*askSet, caller *berthv1.Author, now 
 	for _, hold := range closed {
 		hold.CopyTo(d.fleet)
 	}
+	l.copyEarmarks(d, existing, sets)
 	if h := l.quotaHoldIn(key.namespace); h.job != existing && h.Precedes(d.rank) {
 		d.quota = h
 	}

@@ -12,144 +12,124 @@ import (
 	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
-// The instances of a failed node are replaced at different times: a stateless service immediately, a
-// VM after its fence, and a batch job when the node is given up. So that the quickest do not take the
-// capacity of the more important, the loop earmarks a place for each successor as soon as the node is
-// down, in the order of restarter.inRestartOrder. Earmarks are not replicated.
-
-// maxEarmarks limits the allocations that one outage earmarks capacity for, and so the loop's pause.
-const maxEarmarks = 10_000
-
-// earmark is the place of a successor that has not been proposed yet. next is in the fleet, and can be
-// preempted like an allocation.
+// earmark is the place of a successor that has not been proposed yet. See restart_plan.go.
 type earmark struct {
+	plan *restartPlan
+	// previous is the ID of the allocation that is succeeded. lost is set if that is on a failed node, and
+	// not if it makes room or stops with its gang.
 	previous string
-	next     *berthv1.Alloc
-	expires  time.Time
+	lost     bool
+	// next is in the fleet and can be preempted like an allocation, unless it waits for a vacancy.
+	next    *berthv1.Alloc
+	vacancy *vacancy
+	// due is when the instance may preempt.
+	due time.Time
 }
 
-// earmarkRestarts earmarks capacity for the allocations and the earmarks of nodes that have gone silent.
-func (l *Loop) earmarkRestarts(nodes []string, now time.Time) {
-	var allocs []*berthv1.Alloc
-	for _, node := range slices.Compact(slices.Sorted(slices.Values(nodes))) {
-		if n := l.nodes[node]; n == nil || !volumerules.Silent(n) || now.Sub(n.GetStatusTime().AsTime()) > simulator.MaxWait {
-			continue
-		}
-		allocs = slices.AppendSeq(allocs, l.view.AllocsByNode(node))
-		for _, a := range slices.Clone(l.occupancy.earmarks[node]) {
-			j := l.jobs[jobOfAlloc(a)]
-			allocs = append(allocs, l.view.Alloc(j.earmarks[instanceOf(nil, a)].previous))
-			l.releaseEarmark(j, instanceOf(nil, a))
-		}
+func (j *job) earmarkOf(ask *reconcile.Ask) *earmark {
+	if len(j.earmarks) == 0 || ask.Canary || ask.Replaces || ask.Incoming {
+		return nil
 	}
-	if allocs = slices.DeleteFunc(allocs, func(a *berthv1.Alloc) bool { return a == nil || !simulator.Active(a) }); len(allocs) == 0 {
+	return j.earmarks[instanceOfAsk(ask)]
+}
+
+// holdEarmark adds an earmark to the fleet.
+func (l *Loop) holdEarmark(e *earmark) {
+	e.vacancy = nil
+	l.fleet.ChangeAlloc(nil, e.next)
+	l.occupancy.changeEarmark(nil, e.next)
+}
+
+// releaseEarmark offers the capacity of an earmark, which may be nil, to other jobs.
+func (l *Loop) releaseEarmark(e *earmark) {
+	if e == nil {
 		return
 	}
-	r, left := newRestarter(newOverlay(l.view, l.nodes), l.fleet, now), maxEarmarks
-	for _, d := range r.inRestartOrder(allocs) {
-		j := l.jobs[keyOf(d.spec)]
-		if j == nil || left == 0 || IsExternal(d.spec) || l.recovery.failures[j.key].covers(d.spec) {
-			continue
-		}
-		d.allocs = d.allocs[:min(left, len(d.allocs))]
-		left -= len(d.allocs)
-		l.recovery.attribute(suspect{job: j}, func() { l.earmarkJob(j, r, d) })
+	if l.testsLeft = true; e.vacancy != nil {
+		e.vacancy.earmarks = slices.DeleteFunc(e.vacancy.earmarks, func(o *earmark) bool { return o == e })
+		preempts := func(x simulator.Exit) bool { return jobOfAlloc(x.By) == jobOfAlloc(e.next) }
+		e.plan.stale = e.plan.stale || slices.ContainsFunc(e.vacancy.exits, preempts) // its victims may no longer be needed
+	} else {
+		l.fleet.ChangeAlloc(e.next, nil)
+		l.markNodeFreed(e.next.GetNodeId())
+		l.markQuotaFreed(e.next.GetNamespace())
 	}
+	l.deleteEarmark(e)
 }
 
-func (l *Loop) earmarkJob(j *job, r *restarter, d *displaced) {
-	for _, a := range d.allocs {
-		l.releaseEarmark(j, instanceOf(nil, a))
-	}
-	requests, _ := r.successors(d)
-	for _, q := range requests {
-		var placed []simulator.Instance
-		l.withoutHead(func() { placed = q.Earmark(l.fleet) })
-		for _, i := range placed {
-			if j.earmarks == nil {
-				j.earmarks = map[instanceKey]earmark{}
-			}
-			i.Next.Status = berthv1.Alloc_pending
-			j.earmarks[instanceOf(nil, i.Next)] = earmark{previous: i.Previous.GetId(), next: i.Next, expires: r.now.Add(simulator.MaxWait + time.Minute)}
-			l.occupancy.changeEarmark(nil, i.Next)
-			r.state.change(nil, i.Next)
-			l.head.noteTaken(i.Next.GetNodeId())
-		}
-	}
-	l.schedule(j, r.now, berthv1.Evaluation_node_changed)
+func (l *Loop) deleteEarmark(e *earmark) {
+	l.occupancy.changeEarmark(e.next, nil)
+	delete(l.jobs[jobOfAlloc(e.next)].earmarks, instanceOf(nil, e.next))
 }
 
-// withoutHead calls fn with the head job's hold released. Work that was running goes ahead of work that waits.
-func (l *Loop) withoutHead(fn func()) {
-	if l.head == nil {
-		fn()
-		return
+// earmarkAt returns the earmark of an allocation's instance, or nil.
+func (l *Loop) earmarkAt(a *berthv1.Alloc) *earmark {
+	if j := l.jobs[jobOfAlloc(a)]; j != nil {
+		return j.earmarks[instanceOf(nil, a)]
 	}
-	l.head.hold.Suspend(fn)
-}
-
-// releaseEarmark offers an instance's earmarked capacity to other jobs, if it has any.
-func (l *Loop) releaseEarmark(j *job, key instanceKey) {
-	e, ok := j.earmarks[key]
-	if !ok {
-		return
-	}
-	l.fleet.ChangeAlloc(e.next, nil)
-	l.deleteEarmark(j, key)
-	l.markNodeFreed(e.next.GetNodeId())
-	l.markQuotaFreed(j.key.namespace)
-	l.testsLeft = true
-}
-
-func (l *Loop) deleteEarmark(j *job, key instanceKey) {
-	l.occupancy.changeEarmark(j.earmarks[key].next, nil)
-	delete(j.earmarks, key)
+	return nil
 }
 
 // followEarmarks releases the earmarks that a job no longer needs, and steers its asks to the others.
-func (l *Loop) followEarmarks(j *job, spec *berthv1.Job, result *reconcile.Result, now time.Time) {
+// It reports whether it has released earmarks for the asks to take.
+func (l *Loop) followEarmarks(j *job, spec *berthv1.Job, result *reconcile.Result, now time.Time) (released bool) {
 	if len(j.earmarks) == 0 {
-		return
+		return false
 	}
-	for key, e := range j.earmarks {
-		previous, g := l.view.Alloc(e.previous), spec.GroupNamed(key.group)
-		needed := previous != nil && volumerules.Silent(l.nodes[previous.GetNodeId()]) && !spec.GetStopped() && spec.GetStatus() != berthv1.Job_dead &&
-			spec.GetVersion() == e.next.GetJobVersion() && int(key.index) < scheduler.GroupSize(spec, g)
-		switch {
-		case !needed || !now.Before(e.expires):
-			l.releaseEarmark(j, key)
-		case result.Wake.IsZero() || e.expires.Before(result.Wake):
-			result.Wake = e.expires
+	waits := false
+	for _, e := range j.earmarks {
+		if !l.needsEarmark(spec, e) || !now.Before(e.plan.expires) {
+			e.plan.stale = true
+			l.releaseEarmark(e)
+			continue
+		}
+		if waits = waits || e.vacancy != nil; result.Wake.IsZero() || e.plan.expires.Before(result.Wake) {
+			result.Wake = e.plan.expires
 		}
 	}
 	for i := range result.Asks {
 		ask := &result.Asks[i]
-		switch e, ok := j.earmarks[instanceOfAsk(ask)]; {
-		case !ok || ask.Canary:
-		case ask.Attempt > 0 || len(l.capsOf(j)) > 0: // a gang is placed as a whole, and caps are checked for each instance
-			l.releaseEarmark(j, instanceOfAsk(ask))
-		default:
+		switch e := j.earmarkOf(ask); {
+		case e == nil:
+		case ask.Attempt == 0 && len(l.capsOf(j)) == 0:
 			ask.Preferred = e.next.GetNodeId()
+		case !waits: // a gang is placed as a whole, and caps are checked for each instance
+			l.releaseEarmark(e)
+			released = true
 		}
 	}
+	return released
 }
 
-func (j *job) hasEarmark(ask *reconcile.Ask) bool {
-	_, ok := j.earmarks[instanceOfAsk(ask)]
-	return ok
+// vacantEarmark returns an earmark of the asks that waits for a vacancy, or nil.
+func (j *job) vacantEarmark(sets []*askSet) *earmark {
+	for _, set := range sets {
+		for i := 0; i < len(set.asks) && len(j.earmarks) > 0; i++ {
+			if e := j.earmarkOf(&set.asks[i]); e != nil && e.vacancy != nil {
+				return e
+			}
+		}
+	}
+	return nil
+}
+
+func (l *Loop) needsEarmark(spec *berthv1.Job, e *earmark) bool {
+	previous := l.view.Alloc(e.previous)
+	return previous != nil && previous.GetNextAlloc() == "" && (!e.lost || volumerules.Silent(l.nodes[previous.GetNodeId()])) &&
+		spec.GetVersion() == e.next.GetJobVersion() && !spec.GetStopped() && spec.GetStatus() != berthv1.Job_dead &&
+		int(e.next.GetIndex()) < scheduler.GroupSize(spec, spec.GroupNamed(e.next.GetGroup()))
 }
 
 // placeEarmarked places an instance in its earmarked capacity. The earmark stays if that is not possible yet.
-func (l *Loop) placeEarmarked(j *job, key instanceKey, ask *scheduler.Ask) (placements []scheduler.Placement) {
-	next := j.earmarks[key].next
-	l.fleet.ChangeAlloc(next, nil)
+func (l *Loop) placeEarmarked(e *earmark, ask *scheduler.Ask) (placements []scheduler.Placement) {
+	l.fleet.ChangeAlloc(e.next, nil)
 	l.withoutHead(func() { placements, _ = scheduler.Place(l.fleet, []*scheduler.Ask{ask}) })
 	if len(placements) == 0 {
-		l.fleet.ChangeAlloc(nil, next)
+		l.fleet.ChangeAlloc(nil, e.next)
 		return nil
 	}
-	l.deleteEarmark(j, key)
-	l.head.noteTaken(next.GetNodeId())
+	l.deleteEarmark(e)
+	l.head.noteTaken(e.next.GetNodeId())
 	return placements
 }
 
@@ -157,12 +137,36 @@ func (l *Loop) placeEarmarked(j *job, key instanceKey, ask *scheduler.Ask) (plac
 func (l *Loop) preemptEarmarks(ways []scheduler.Way, now time.Time) {
 	for _, way := range ways {
 		for _, v := range way.Victims {
-			if a := v.Alloc; isSimulated(a) {
-				j := l.jobs[jobOfAlloc(a)]
-				l.releaseEarmark(j, instanceOf(nil, a))
-				l.schedule(j, now, berthv1.Evaluation_alloc_changed)
+			if isSimulated(v.Alloc) {
+				l.releaseEarmark(l.earmarkAt(v.Alloc))
+				l.schedule(l.jobs[jobOfAlloc(v.Alloc)], now, berthv1.Evaluation_alloc_changed)
 				l.wakeClaimants(way.NodeID, now)
 			}
+		}
+	}
+}
+
+// copyEarmarks copies the earmarked capacity to a dry run's fleet, except that of its own asks. j may be nil.
+func (l *Loop) copyEarmarks(d *dryRun, j *job, sets []*askSet) {
+	own := map[*berthv1.Alloc]bool{}
+	for _, set := range sets {
+		for i := 0; j != nil && i < len(set.asks); i++ {
+			if e := j.earmarkOf(&set.asks[i]); e != nil {
+				own[e.next] = true
+			}
+		}
+	}
+	for _, earmarks := range l.occupancy.earmarks {
+		for _, a := range earmarks {
+			if !own[a] {
+				d.fleet.ChangeAlloc(nil, a)
+				d.occupancy.changeEarmark(nil, a)
+			}
+		}
+	}
+	for _, p := range l.occupancy.plans {
+		for _, v := range p.vacancies {
+			v.hold.CopyTo(d.fleet)
 		}
 	}
 }
@@ -172,6 +176,15 @@ func (c *occupancy) changeEarmark(before, after *berthv1.Alloc) {
 	node := cmp.Or(before, after).GetNodeId()
 	replaceIn(c.earmarks, node, before, after)
 	c.invalidate(node)
+}
+
+// withoutHead calls fn with the head job's hold released. Work that was running goes ahead of work that waits.
+func (l *Loop) withoutHead(fn func()) {
+	if l.head == nil {
+		fn()
+		return
+	}
+	l.head.hold.Suspend(fn)
 }
 
 // noteTaken records that held capacity on a node may have been used. h may be nil.

@@ -123,3 +123,31 @@ func TestEarmarkMovesWhenItsNodeFails(t *testing.T) {
 		}
 	})
 }
+
+// Four small instances share the capacity of one victim, which runs until the failed node is given up.
+func TestPlannedVictimsAreEvictedLate(t *testing.T) {
+	for _, returns := range []bool{false, true} {
+		withNodes(t, 0, func(c *cluster) {
+			c.startOn("a", newJob("first", 1, 1000, priority(80)), newJob("rest", 3, 1000, noPreemption))
+			c.startOn("b", newJob("batch", 1, 4000, asBatch, priority(10)))
+			c.register(newJob("waiting", 1, 2000, priority(60), noPreemption))
+			c.wantOutcome("(batch:preempted) first>b rest>b rest>b rest>b")(c.newCheck().Fail(t.Context(), nodeID("a")))
+			c.failTogether("a")
+			pass(outageWait - 5*time.Second)
+			if c.wantRunning("batch", 1); returns {
+				c.setNode("a", berthv1.Node_ready)
+				c.settle(time.Second)
+			}
+			c.settle(10 * time.Second)
+			got := [...]int{c.runningOn("b", "first"), c.runningOn("b", "rest"), c.running("batch"), c.running("waiting")}
+			if want := map[bool][4]int{false: {1, 3, 0, 0}, true: {0, 0, 1, 0}}[returns]; got != want {
+				t.Errorf("the node returns: %t; got %v, want %v\n%s", returns, got, want, describeAll(c.store.View().Allocs("")))
+			}
+			if returns { // the plan no longer protects its victim
+				c.register(newJob("urgent", 1, 4000, priority(90), onNode("b")))
+				c.settle(time.Second)
+				c.wantRunning("urgent", 1)
+			}
+		})
+	}
+}

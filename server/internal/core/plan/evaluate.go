@@ -42,6 +42,8 @@ type work struct {
 	outOfTurn bool
 	// settled is set once settleTimeShares has run.
 	settled bool
+	// earmarked is set if the asks take capacity that was earmarked for them, ahead of the queue.
+	earmarked bool
 }
 
 // drop abandons the remaining work, because its inputs have changed.
@@ -59,13 +61,13 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in.RevertRefused = j.revert.refusal(spec)
 	l.outages.addSilence(&in)
 	result := l.reconcile(in)
-	l.followEarmarks(j, spec, &result, now)
+	earmarked := l.followEarmarks(j, spec, &result, now)
 	l.stats.evaluations.Add(1)
 	w := &work{
 		spec: spec, result: result, outcomes: map[string]*berthv1.GroupOutcome{}, trigger: j.trigger,
 		changes: result.Changes, evals: j.evals, now: now,
 		asks:       splitByVolume(l.view, j.key.namespace, groupAsks(l.view, result.Asks, l.relaxLocality(j, now, compiler(j, spec)))),
-		deployment: result.Deployment, unplaced: result.Held,
+		deployment: result.Deployment, unplaced: result.Held, earmarked: earmarked,
 	}
 	for _, g := range result.Groups {
 		w.outcomes[g.GetGroup()] = g
@@ -83,13 +85,13 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	case len(w.changes)+len(w.asks)+len(result.Reductions)+w.unplaced > 0:
 		w.evalID = l.cfg.NewID()
 	}
-	if w.keptWaiting = l.keepsWaiting(j, w.asks); w.keptWaiting {
+	if w.keptWaiting = !earmarked && l.keepsWaiting(j, w.asks); w.keptWaiting {
 		for _, set := range w.asks {
 			w.unplaced += set.remaining
 		}
 		w.asks, w.silent = nil, true
 	} else {
-		w.outOfTurn = l.takesTurn(j, w)
+		w.outOfTurn = !earmarked && len(j.earmarks) == 0 && l.takesTurn(j, w)
 		l.blocked.Remove(j.key.inQueue())
 		delete(l.yielded, j)
 	}
@@ -111,7 +113,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 	w := j.work
 	n := l.proposeChanges(j, b, slice)
 	for !l.deferAsks(j) && n < slice && len(w.asks) > 0 {
-		if l.withholdCapped(j) {
+		if l.withholdCapped(j) || l.awaitVacancy(j, b) {
 			continue
 		}
 		set := w.asks[0]

@@ -63,7 +63,7 @@ type job struct {
 	deferred bool
 	subject  capSubject
 	claims   []*claim
-	earmarks map[instanceKey]earmark
+	earmarks map[instanceKey]*earmark
 
 	revert   autoRevert
 	refusals refusals

@@ -78,7 +78,7 @@ func (l *Loop) load(view *state.View) {
 			silent = append(silent, id)
 		}
 	}
-	l.earmarkRestarts(silent, now)
+	l.planRestarts(silent, now)
 }
 
 // restoreQueueOrder orders the jobs that were blocked under an earlier leader by the age of their

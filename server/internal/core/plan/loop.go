@@ -278,6 +278,7 @@ func (l *Loop) catchUp(now time.Time) {
 	}
 	l.applyChanges(now)
 	l.settleAddresses(now)
+	l.maintainPlans(now)
 	for _, node := range l.outages.pace(now) {
 		l.evaluateJobsOn(node, now)
 	}

@@ -26,6 +26,8 @@ type occupancy struct {
 	resizing map[string]*resize
 	// earmarks lists by node the successors that capacity is earmarked for.
 	earmarks map[string][]*berthv1.Alloc
+	// plans lists the plans for failed nodes that rely on exits.
+	plans []*restartPlan
 }
 
 func newOccupancy(view func() *state.View) *occupancy {

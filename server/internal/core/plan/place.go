@@ -138,6 +138,13 @@ func (l *Loop) waitForQuota(j *job, sets []*askSet, hold quotaHold) {
 func (l *Loop) place(j *job, gang bool, asks ...*scheduler.Ask) (placements []scheduler.Placement, unplaced []scheduler.Unplaced) {
 	access := l.access(j, asks, true)
 	try := func() { placements, unplaced = placeOn(l.fleet, asks, gang) }
+	if j.work != nil && j.work.earmarked {
+		l.withoutHead(try)
+		for _, p := range placements {
+			l.head.noteTaken(p.NodeID)
+		}
+		return placements, unplaced
+	}
 	overtakes := l.blocked.Len() > 0 && l.overtaken(&access.rank, time.Now()) != nil
 	if l.withAccess(access, try); overtakes && len(placements) > 0 {
 		l.undo(asks, placements)
@@ -192,9 +199,7 @@ func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placemen
 	if hasAttachments(ask.Group) && p.Assignment.GetAttachments() == nil {
 		p.Assignment, _ = l.grantAddresses(p.Assignment, addressRequest(j.work.spec, &ask)) // a trial has succeeded
 	}
-	if len(j.earmarks) > 0 && !ask.Canary {
-		l.releaseEarmark(j, instanceOfAsk(&ask))
-	}
+	l.releaseEarmark(j.earmarkOf(&ask))
 	a := b.place(j, ask, p)
 	a.evaluation = l.stats.evaluations.Load()
 	a.entry.holdAddresses(j.key.namespace, p.Assignment)

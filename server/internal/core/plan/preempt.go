@@ -62,6 +62,9 @@ const maxPreempting = 512
 // The job's own stopping allocations are tried first, even if evict is false. It returns the
 // number of planned instances for each set.
 func (l *Loop) preempt(j *job, b *batch, sets []*askSet, gang, evict bool) map[*askSet]int {
+	if served := l.preemptAsPlanned(j, b, sets, evict); served != nil {
+		return served
+	}
 	w, asks := j.work, asksOf(sets, true)
 	access := l.access(j, asks, false)
 	search := func(on func(string) []scheduler.Holder, priority uint32) (found []preemption) {
@@ -144,9 +147,7 @@ func (b *batch) evict(j *job, p preemption) {
 		if v.Reclaimed {
 			reason = fmt.Sprintf(reasonReclaimed, by)
 		}
-		b.addChange(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(), DesiredReason: reason, PreemptedBy: by})
-		w.awaited++
-		addPreemption(outcome, v)
+		b.evictVictim(j, outcome, v, by, reason)
 	}
 	for _, v := range p.Ending {
 		switch a := v.Alloc; {
@@ -157,6 +158,12 @@ func (b *batch) evict(j *job, p preemption) {
 			w.awaited++
 		}
 	}
+}
+
+func (b *batch) evictVictim(j *job, outcome *berthv1.GroupOutcome, v scheduler.Holder, by, reason string) {
+	b.addChange(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(), DesiredReason: reason, PreemptedBy: by})
+	j.work.awaited++
+	addPreemption(outcome, v)
 }
 
 // maxPreemptions limits the victims that an outcome lists.

@@ -162,7 +162,7 @@ func (l *Loop) markQuotaFreed(namespace string) {
 func (l *Loop) offerReclaim() {
 	ledger := l.fleet.Quotas()
 	for borrower := range l.quotas.borrowers {
-		if u := ledger.Borrowed(borrower); u.CPUMilli+u.MemoryMiB+u.DiskMiB+u.Allocs == 0 && len(u.DevicesMilli) == 0 {
+		if !l.hasBorrowed(borrower) {
 			continue
 		}
 		l.tick++
@@ -174,6 +174,11 @@ func (l *Loop) offerReclaim() {
 		}
 		return
 	}
+}
+
+func (l *Loop) hasBorrowed(namespace string) bool {
+	u := l.fleet.Quotas().Borrowed(namespace)
+	return u.CPUMilli+u.MemoryMiB+u.DiskMiB+u.Allocs > 0 || len(u.DevicesMilli) > 0
 }
 
 // quotaHold is the quota that is held for a job. The zero value holds nothing.
@@ -276,7 +281,7 @@ func (h quotaHold) explanation(waiting *berthv1.Job, ledger *scheduler.Ledger, n
 // that can never fit are also exempt, so that their placement fails with the real cause.
 func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 	h := l.quotaHoldIn(j.key.namespace)
-	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming || j.hasEarmark(&sets[0].asks[0]) {
+	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming || j.work.earmarked || j.earmarkOf(&sets[0].asks[0]) != nil {
 		return quotaHold{}, false
 	}
 	asks, need := minimalAsks(sets)

@@ -19,9 +19,11 @@ type restarter struct {
 	state *overlay
 	fleet *scheduler.Fleet
 	now   time.Time
-	// turn is nil unless there is a mass outage. preempts is nil if no request preempts.
+	// turn is nil unless there is a mass outage.
 	turn     func(nodeID string) reconcile.Turn
 	preempts func(*berthv1.Job) bool
+	// visit is called before any work for a job. It reports whether the job gets successors.
+	visit func(*berthv1.Job) bool
 
 	// compiled caches compiled groups, and local whether a storage pool is local.
 	compiled map[jobKey]*job
@@ -31,7 +33,9 @@ type restarter struct {
 }
 
 func newRestarter(state *overlay, fleet *scheduler.Fleet, now time.Time) *restarter {
-	return &restarter{state: state, fleet: fleet, now: now, compiled: map[jobKey]*job{}, local: map[string]bool{}}
+	return &restarter{
+		state: state, fleet: fleet, now: now, visit: func(*berthv1.Job) bool { return true }, compiled: map[jobKey]*job{}, local: map[string]bool{},
+	}
 }
 
 // displaced is a job's allocations that need successors.

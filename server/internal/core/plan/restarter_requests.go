@@ -69,7 +69,7 @@ func (r *restarter) request(spec *berthv1.Job, successors map[instanceKey]*recon
 	first := &sets[0].asks[0]
 	q := &simulator.Request{
 		Priority: spec.GetPriority(), Preferred: sets[0].preferred, Expected: expected(spec, first.Group, first.Index, first.Power.GetOff()),
-		Preempts: r.preempts != nil && !sets[0].provisional && !sets[0].group.BestEffort() && r.preempts(spec),
+		Preempts: !sets[0].provisional && !sets[0].group.BestEffort() && r.preempts(spec),
 	}
 	for _, set := range sets {
 		for i := range set.asks {
@@ -83,6 +83,7 @@ func (r *restarter) request(spec *berthv1.Job, successors map[instanceKey]*recon
 	q.Sharing = r.sharing(spec, sets[0])
 	q.Whole = spec.RestartsTogether(first.Group) && first.Previous != nil
 	q.Bind = func() []*scheduler.Ask {
+		r.visit(spec)
 		asks := make([]*scheduler.Ask, len(sets))
 		for i, set := range sets {
 			if set.unbound != nil {

@@ -70,8 +70,8 @@ func (l *Loop) placePreferred(j *job, b *batch, set *askSet) (n int) {
 		ask := set.ask(1, true)
 		ask.Nodes = []string{set.preferred}
 		var placements []scheduler.Placement
-		if j.hasEarmark(&set.asks[0]) {
-			placements = l.placeEarmarked(j, instanceOfAsk(&set.asks[0]), ask)
+		if e := j.earmarkOf(&set.asks[0]); e != nil && e.vacancy == nil {
+			placements = l.placeEarmarked(e, ask)
 		} else {
 			placements, _ = l.place(j, false, ask)
 		}
