@@ -30,6 +30,10 @@ fabric:
 	@hack/unpack $(UNPACKED) lldpd lldpd
 	@hack/unpack $(UNPACKED) ibsim ibsim-utils libumad2sim0 infiniband-diags
 
+.PHONY: ganeti
+ganeti:
+	@hack/need hcheck ganeti-htools
+
 .PHONY: faketime
 faketime:
 	@hack/unpack $(UNPACKED) faketime faketime libfaketime

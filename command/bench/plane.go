@@ -49,6 +49,8 @@ type Plane struct {
 	ownConns bool // each agent has its own connection; implied by Secured
 
 	configure *func(*server.Config) // changes the settings of each server; the pointer keeps Plane comparable
+	// client runs from the start of the load until the end of the run. It may be nil.
+	client *func(context.Context, *run) error
 }
 
 // Run runs the benchmark, stops everything that it started and deletes its data.
@@ -133,6 +135,9 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 		return err
 	}
 	group.Go(func() error { return r.watchPlacements(ctx, leader) })
+	if r.plane.client != nil {
+		group.Go(func() error { return (*r.plane.client)(ctx, r) })
+	}
 	result, err := r.measureLoad(ctx, group, leader)
 	if err != nil {
 		return err

@@ -49,7 +49,7 @@ var areas = []area{
 	{
 		name: "scheduler", packages: "scheduler server/internal/core/external server/internal/core/plan server/internal/core/schedule",
 		tests: "limits open_mpi place preempt queue torchrun training",
-		needs: "utilities lab mpi", releaseNeeds: "pytorch",
+		needs: "utilities lab mpi ganeti", releaseNeeds: "pytorch",
 	},
 	{name: "virtual", packages: "e2e/virtual", needs: "utilities"},
 	{
