@@ -6,12 +6,16 @@ import (
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // pageSize is the approximate number of bytes of each stream in a page. A page never splits a revision.
 const pageSize = 256 << 10
+
+// maxPage keeps a page within the size limit of a message between servers.
+const maxPage = 48 << 20
 
 // Export returns the newest page of records in a range of revisions.
 func (j *Journal) Export(q *berthv1.CopyHistoryRequest) (*berthv1.CopyHistoryResponse, error) {
@@ -36,6 +40,9 @@ func (j *Journal) Export(q *berthv1.CopyHistoryRequest) (*berthv1.CopyHistoryRes
 		return nil
 	})
 	resp.Records = slices.DeleteFunc(resp.Records, func(r *berthv1.CopyHistoryResponse_Record) bool { return r.GetRevision() < resp.GetSpan().GetFirst() })
+	if proto.Size(resp) > maxPage { // a replay can start from another baseline, but nothing else can fill the gap
+		resp.Records = slices.DeleteFunc(resp.Records, func(r *berthv1.CopyHistoryResponse_Record) bool { return Stream(r.GetStream()) == TraceBaselines })
+	}
 	slices.Reverse(resp.Records) // bbolt inserts fastest in ascending order
 	return resp, err
 }

@@ -301,3 +301,14 @@ func TestStatusHasASignalledGap(t *testing.T) {
 		t.Error("a known gap is signalled again")
 	}
 }
+
+func TestExportOmitsATraceBaselineThatExceedsAMessage(t *testing.T) {
+	j, e := open(t, Config{}), entryAt(1, epoch, 10, Events)
+	e.Records = append(e.Records, entryAt(1, epoch, maxPage, TraceBaselines).Records...)
+	j.Append(e)
+	mustSync(t, j)
+	page, err := j.Export(&berthv1.CopyHistoryRequest{ClusterId: "c", First: 1, Last: 1})
+	if got := page.GetRecords(); err != nil || len(got) != 1 || Stream(got[0].GetStream()) != Events {
+		t.Errorf("got %d records (%v), want only the event", len(got), err)
+	}
+}

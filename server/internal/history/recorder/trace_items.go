@@ -3,8 +3,10 @@ package recorder
 import (
 	"iter"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/network/networkkind"
@@ -32,12 +34,29 @@ func PlacementSpec(job *berthv1.Job) *berthv1.Job {
 		g.Meta, g.Update, g.Restart, g.Services, g.Backup, g.Volumes = nil, nil, nil, nil, nil, nil
 		for _, t := range g.GetTasks() {
 			t.Env, t.Meta, t.Restart, t.Logs, t.Artifacts, t.Templates, t.VolumeMounts = nil, nil, nil, nil, nil, nil, nil
-			for _, name := range []string{"command", "args", "cloud_init"} {
+			if !t.IsContainer() && !t.HasVirtualCPUs() { // placement reads the config of no other driver
+				t.Config = nil
+			}
+			for _, name := range []string{"command", "args", "entrypoint", "cmdline", "cloud_init"} {
 				delete(t.GetConfig().GetFields(), name)
 			}
+			hideURLs(structpb.NewStructValue(t.GetConfig()))
 		}
 	}
 	return spec
+}
+
+// hideURLs shortens each URL to its scheme, because the URL of an image may contain a password or a signature.
+func hideURLs(v *structpb.Value) {
+	if scheme, _, isURL := strings.Cut(v.GetStringValue(), "://"); isURL {
+		v.Kind = &structpb.Value_StringValue{StringValue: scheme + "://"}
+	}
+	for _, field := range v.GetStructValue().GetFields() {
+		hideURLs(field)
+	}
+	for _, element := range v.GetListValue().GetValues() {
+		hideURLs(element)
+	}
 }
 
 // isSetting reports whether an item belongs in SchedulingTrace.Settings.
@@ -55,12 +74,12 @@ func isSetting(item proto.Message) bool {
 func placementFields(item proto.Message) proto.Message {
 	switch m := item.(type) {
 	case *berthv1.Node:
-		n := shallowCopy(m)
+		n := ShallowCopy(m)
 		n.StatusTime, n.StatusReason, n.ModifyRevision, n.Version, n.BootId = nil, "", 0, "", ""
 		n.Volumes, n.RetainedDisks, n.Announcements, n.Crashes, n.UnknownConditions, n.BestEffort, n.Sites = nil, nil, nil, nil, nil, nil, nil
 		return n
 	case *berthv1.Namespace:
-		ns := shallowCopy(m)
+		ns := ShallowCopy(m)
 		ns.Description, ns.Meta, ns.Members, ns.ModifyRevision = "", nil, nil, 0
 		return ns
 	case *berthv1.Resource:
@@ -69,7 +88,8 @@ func placementFields(item proto.Message) proto.Message {
 	return item
 }
 
-func shallowCopy[M proto.Message](m M) M {
+// ShallowCopy returns a copy of a message that shares the values of its fields.
+func ShallowCopy[M proto.Message](m M) M {
 	c := m.ProtoReflect().New()
 	for field, value := range m.ProtoReflect().Range {
 		c.Set(field, value)
