@@ -179,8 +179,7 @@ func meanWait(o *berthv1.ReplayOutcome) float64 {
 // comparison sums up the mean waits of replays and of what they should reproduce.
 type comparison struct {
 	name string
-	// limit applies to the sums. One short workload on four nodes may miss by three times as much, because its queue
-	// amplifies every tie: two real runs of one seed differ by up to 10%.
+	// limit applies to every seed.
 	limit       float64
 	got, actual float64
 }
@@ -190,7 +189,7 @@ func (c *comparison) add(t *testing.T, got, actual *berthv1.ReplayOutcome) {
 	c.got, c.actual = c.got+meanWait(got), c.actual+meanWait(actual)
 	off, gpus := meanWait(got)/meanWait(actual)-1, got.GetTotal().GetGpuUtilization()-actual.GetTotal().GetGpuUtilization()
 	t.Logf("%s: mean wait %.1f s for %.1f s (%+.1f%%), use of GPUs %+.1f points", c.name, meanWait(got), meanWait(actual), 100*off, 100*gpus)
-	if math.Abs(off) > 3*c.limit || math.Abs(gpus) > 0.05 {
+	if math.Abs(off) > c.limit || math.Abs(gpus) > 0.05 {
 		t.Errorf("%s: got %v, want %v", c.name, got.GetTotal(), actual.GetTotal())
 	}
 }

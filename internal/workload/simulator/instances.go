@@ -13,11 +13,19 @@ type Lifetime struct {
 	RunTime time.Duration
 	// Until, if not zero, is when the instance is stopped or leaves the queue.
 	Until time.Time
-	// Sites is set if the instance runs at Config.Now, and has since Started. If it does not fit there, it joins the
-	// queue with the rest of its run time.
-	Sites   []Site
-	Started time.Time
+	// Recorded lists its real starts, in order. One before Config.Now means that it still runs then. If it does not
+	// fit there, it joins the queue with the rest of its run time.
+	Recorded []Recorded
 }
+
+// Recorded is a real start of an instance or a gang.
+type Recorded struct {
+	Time  time.Time
+	Sites []Site
+}
+
+// recordedWithin is how close a simulated start must be to a recorded one to count as the same.
+const recordedWithin = time.Second
 
 // Site is where an allocation runs.
 type Site struct {
@@ -97,11 +105,26 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// resume places an instance on its Sites, and reports whether it has any and fits there.
+// resume places an instance that runs at Config.Now, and reports whether it does and fits on its nodes.
 func (s *simulation) resume(e *entry, instance int) bool {
-	in := &e.Instances[instance]
-	var placed []scheduler.Placement
-	for _, site := range in.Sites {
+	recorded := e.Instances[instance].Recorded
+	if len(recorded) == 0 || !recorded[0].Time.Before(s.now) {
+		return false
+	}
+	placed := s.placeOn(e, recorded[0].Sites)
+	if len(placed) == 0 {
+		e.addProgress(instance, s.now.Sub(recorded[0].Time))
+		return false
+	}
+	s.revision++
+	s.grant(e, placed, instance, recorded[0].Time)
+	s.stopped = s.stopped || !s.visit(Start{Job: e.index, Instance: instance, Time: s.now, Placements: placed})
+	return true
+}
+
+// placeOn places an allocation on each site, or none.
+func (s *simulation) placeOn(e *entry, sites []Site) (placed []scheduler.Placement) {
+	for _, site := range sites {
 		ask := &scheduler.Ask{Group: e.asks[site.Ask].Group, Count: 1, Silent: true}
 		if site.NodeID != "" {
 			ask.Nodes = []string{site.NodeID}
@@ -111,19 +134,33 @@ func (s *simulation) resume(e *entry, instance int) bool {
 			for _, p := range placed {
 				s.fleet.Undo(e.asks[p.Ask].Group, p)
 			}
-			e.addProgress(instance, s.now.Sub(in.Started))
-			return false
+			return nil
 		}
 		one[0].Ask = site.Ask
 		placed = append(placed, one[0])
 	}
-	if len(placed) == 0 {
-		return false
+	return placed
+}
+
+// placeNext is like place. With Config.FollowRecorded, instances that really started now get their real nodes if they
+// fit there. The servers' choice among the nodes that fit depends on timing, and a busy queue amplifies a different one.
+func (s *simulation) placeNext(e *entry, n int, usesHold bool) (placed []scheduler.Placement) {
+	isNow := func(r Recorded) bool { return r.Time.Sub(s.now).Abs() <= recordedWithin }
+	for next := 0; s.cfg.FollowRecorded && n > 0; next, n = next+1, n-1 {
+		recorded := e.Instances[e.idle[next]].Recorded
+		var one []scheduler.Placement
+		if i := slices.IndexFunc(recorded, isNow); i >= 0 {
+			s.withAccess(e, usesHold, func() { one = s.placeOn(e, recorded[i].Sites) })
+		}
+		if len(one) == 0 {
+			break
+		}
+		placed = append(placed, one...)
 	}
-	s.revision++
-	s.grant(e, placed, instance, in.Started)
-	s.stopped = s.stopped || !s.visit(Start{Job: e.index, Instance: instance, Time: s.now, Placements: placed})
-	return true
+	if n == 0 {
+		return placed
+	}
+	return append(placed, s.place(e, n, usesHold)...)
 }
 
 func (s *simulation) reportStop(a *allocation) {

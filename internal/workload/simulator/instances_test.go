@@ -42,7 +42,7 @@ func TestCancelledJobReleasesItsHoldAndItsDependents(t *testing.T) {
 func TestRunningInstanceKeepsItsNodeAndItsProgress(t *testing.T) {
 	for node, want := range map[string]string{"n1": "old@0 new@4", "removed": "new@0 old@10 last@14"} {
 		old := job(t, "old", 4, 0, lasting(10), func(j *Job) {
-			j.Instances[0].Sites, j.Instances[0].Started = []Site{{NodeID: node}}, minute(-6)
+			j.Instances[0].Recorded = []Recorded{{minute(-6), []Site{{NodeID: node}}}}
 		})
 		jobs := []Job{job(t, "new", 4, 10), old}
 		if node == "removed" {
@@ -70,6 +70,31 @@ func TestAllocationWaitsForItsNode(t *testing.T) {
 	for back, want := range map[int]string{14: "a@0 b@14", 16: "a@0 b@16 a@17"} {
 		jobs := []Job{job(t, "a", 4, 0, lasting(12), patient), job(t, "b", 4, 1)}
 		wantStarts(t, Config{Jobs: jobs, Changes: []Change{nodeAt(t, 10, "n1", berthv1.Node_down), nodeAt(t, back, "n1", berthv1.Node_ready)}}, want)
+	}
+}
+
+func TestSilentNodeReportsNoExit(t *testing.T) {
+	down := nodeAt(t, 10, "n1", berthv1.Node_down)
+	changes := []Change{nodeAt(t, 1, "n2", berthv1.Node_ready), {Time: minute(8), Silent: "n1"}, down}
+	jobs := []Job{job(t, "a", 4, 0, lasting(9), func(j *Job) { j.LostAfter = 5 * time.Minute })}
+	wantStarts(t, Config{Jobs: jobs, Changes: changes}, "a@0 a@15")
+	down.Put.Nodes[0].StatusTime = timestamppb.New(minute(9))
+	wantStarts(t, Config{Jobs: jobs, Changes: changes}, "a@0 a@14")
+}
+
+func TestInstanceGetsItsRecordedNodeOnlyAtItsRecordedTime(t *testing.T) {
+	nodeOf := func(recorded Recorded) (node string) {
+		j := job(t, "a", 1, 0, lasting(5), func(j *Job) { j.Instances[0].Recorded = []Recorded{recorded} })
+		cfg := Config{Now: epoch, Fleet: oneNode(t), Jobs: []Job{j}, Changes: []Change{nodeAt(t, 0, "n2", berthv1.Node_ready)}, FollowRecorded: true}
+		_ = Run(t.Context(), cfg, func(s Start) bool { node = s.Placements[0].NodeID; return true })
+		return node
+	}
+	own := nodeOf(Recorded{epoch, []Site{{NodeID: "removed"}}})
+	for _, node := range []string{"n1", "n2"} {
+		sites := []Site{{NodeID: node}}
+		if now, late := nodeOf(Recorded{epoch, sites}), nodeOf(Recorded{minute(1), sites}); now != node || late != own || own == "" {
+			t.Errorf("recorded on %s: got %q at its time and %q at another; the scheduler chooses %q", node, now, late, own)
+		}
 	}
 }
 

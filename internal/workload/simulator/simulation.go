@@ -38,7 +38,7 @@ type simulation struct {
 	version, freedAt, reservedAt uint64
 
 	reservations []*berthv1.Reservation
-	// outages has the nodes that a change has marked down.
+	// outages has the nodes that a change has marked silent or down.
 	outages map[string]*outage
 
 	steps                  int
@@ -74,6 +74,9 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 		s.at(c.Time, func() { s.apply(c) })
 	}
 	for _, e := range entries {
+		if cfg.Submitted != nil {
+			s.at(e.Submit, func() { s.reportSubmission(e) })
+		}
 		for _, i := range e.After {
 			entries[i].dependents = append(entries[i].dependents, e)
 		}
@@ -89,14 +92,17 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 
 // submit adds a job to the queue now, or at its time.
 func (s *simulation) submit(e *entry) {
-	s.at(e.Submit, func() { s.enqueue(e, s.takeUnsubmitted(e)) })
+	s.at(e.Submit, func() { s.enqueue(e, e.takeUnsubmitted()) })
 }
 
-// takeUnsubmitted returns how many times a job's asks join the queue at its submission.
-func (s *simulation) takeUnsubmitted(e *entry) (n int) {
-	if s.cfg.Submitted != nil && !e.finished {
+func (s *simulation) reportSubmission(e *entry) {
+	if !e.finished { // it has not been cancelled before
 		s.cfg.Submitted(e.index)
 	}
+}
+
+// takeUnsubmitted returns how many times a job's asks first join the queue.
+func (e *entry) takeUnsubmitted() (n int) {
 	n, e.unsubmitted = e.unsubmitted, 0
 	return n
 }
@@ -123,7 +129,7 @@ func (s *simulation) finish(e *entry) {
 		if d.Submit.After(s.now) {
 			s.submit(d)
 		} else {
-			s.arrivals = append(s.arrivals, arrival{d, s.takeUnsubmitted(d)})
+			s.arrivals = append(s.arrivals, arrival{d, d.takeUnsubmitted()})
 		}
 	}
 }

@@ -33,7 +33,7 @@ type Config struct {
 	// Head is the job for which capacity is held, or nil.
 	Head         *Head
 	Reservations []*berthv1.Reservation
-	// Changes is ordered by time. Those until Now apply once the instances with Sites are on their nodes.
+	// Changes of the same time apply in order. Those until Now apply once the running Instances are on their nodes.
 	Changes []Change
 
 	// Namespaces may omit those with the default weight and no past use.
@@ -47,11 +47,13 @@ type Config struct {
 	Disruptions func(scheduler.GroupKey) int
 	// Gate may be nil.
 	Gate Gate
-	// Submitted and Finished are called with an index in Jobs, before the job first joins the queue and
+	// Submitted and Finished are called with an index in Jobs, at the job's submission and
 	// after its last exit. They may change the demand of Fleet, and may be nil.
 	Submitted, Finished func(job int)
 	// Stopped is called for each allocation of a job with Instances, when it exits or is interrupted. It may be nil.
 	Stopped func(Stop)
+	// FollowRecorded prefers the recorded nodes of an instance that starts when it really did. All jobs must have Instances.
+	FollowRecorded bool
 	// NoHolds starts every job that fits, as a baseline for comparisons.
 	NoHolds bool
 

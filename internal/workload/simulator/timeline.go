@@ -14,11 +14,18 @@ import (
 type Change struct {
 	Time         time.Time
 	Put, Deleted *berthv1.SchedulingTrace_Settings
+	// Silent, if set instead, is the ID of a node that reports no exits from now on. A later change marks it down.
+	Silent string
 }
 
 func (s *simulation) apply(c Change) {
+	if c.Silent != "" {
+		s.outageOf(c.Silent)
+		return
+	}
 	for _, n := range c.Deleted.GetNodes() {
 		s.vacate(n.GetId(), func(*allocation) bool { return true })
+		delete(s.outages, n.GetId())
 		s.fleet.RemoveNode(n.GetId())
 	}
 	for _, n := range c.Put.GetNodes() {
@@ -52,7 +59,7 @@ func (s *simulation) putNode(n *berthv1.Node) {
 	movable := func(a *allocation) bool { return len(a.entry.asks) > 0 && a.entry.asks[0].Nodes == nil }
 	switch drain := n.GetDrain(); {
 	case n.GetStatus() == berthv1.Node_down:
-		s.beginOutage(n.GetId())
+		s.markDown(n)
 		return
 	case drain.GetDeadline() != nil && drain.GetDoneTime() != nil && !drain.GetDoneTime().AsTime().Before(drain.GetDeadline().AsTime()):
 		s.vacate(n.GetId(), movable)
@@ -67,24 +74,36 @@ func (s *simulation) putNode(n *berthv1.Node) {
 	}
 }
 
-// outage is a period in which a node is down.
+// outage is a period in which a node is silent.
 type outage struct {
+	down bool
 	// unreported lists the allocations that have exited meanwhile. They run again unless the node returns in time.
 	unreported []*allocation
 }
 
-// beginOutage has the allocations of a node interrupted when they have waited for it long enough.
-func (s *simulation) beginOutage(nodeID string) {
-	if s.outages[nodeID] != nil {
+// outageOf returns the outage of a node, and begins one if necessary.
+func (s *simulation) outageOf(nodeID string) *outage {
+	if s.outages[nodeID] == nil {
+		s.outages[nodeID] = &outage{}
+	}
+	return s.outages[nodeID]
+}
+
+// markDown has the allocations of a node interrupted when they have waited for it long enough, since its status time if it has one.
+func (s *simulation) markDown(n *berthv1.Node) {
+	nodeID, since := n.GetId(), s.now
+	o, waits := s.outageOf(nodeID), map[time.Duration]bool{}
+	if o.down {
 		return
 	}
-	o, waits := &outage{}, map[time.Duration]bool{}
-	s.outages[nodeID] = o
+	if o.down = true; n.GetStatusTime() != nil {
+		since = n.GetStatusTime().AsTime()
+	}
 	for _, h := range s.byNode[nodeID] {
 		waits[s.byID[h.Alloc.GetId()].entry.LostAfter] = true
 	}
 	for _, wait := range slices.Sorted(maps.Keys(waits)) {
-		s.at(s.now.Add(wait), func() {
+		s.at(since.Add(wait), func() {
 			if s.outages[nodeID] == o {
 				s.vacate(nodeID, func(a *allocation) bool { return a.entry.LostAfter == wait })
 			}

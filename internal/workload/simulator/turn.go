@@ -152,7 +152,7 @@ func (s *simulation) testsOf(e *entry, usesHold bool) *tests {
 func (s *simulation) start(e *entry, n int) (started int) {
 	start, usesHold := Start{Job: e.index, Time: s.now, BackfillUntil: s.backfillUntil(), Rough: s.rough}, s.mayUseHold(e)
 	displaces := s.displaces(e)
-	placed := s.place(e, n, usesHold)
+	placed := s.placeNext(e, n, usesHold)
 	if len(placed) == 0 {
 		s.testsOf(e, usesHold).fits = result{version: s.version}
 		return 0

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/internal/core/resource"
@@ -253,13 +254,43 @@ func TestReplayAcrossABaseline(t *testing.T) {
 	l.run("lab", "array", 2, 4, 1)
 	l.expectReplay(&replayRequest{}, "lab 3/0/0 1.7h 20")
 	l.expectReplay(&replayRequest{Since: hoursIn(3)}, "lab 1/0/0 1.0h 8")
-	for _, s := range []journal.Stream{journal.Trace, journal.TraceBaselines} {
-		_ = l.cfg.Journal.Scan(t.Context(), s, journal.ID{}, func(r journal.Record) bool {
-			if bytes.Contains(r.Value, []byte("s3cret")) {
-				t.Errorf("record %v has a task's environment", r.ID)
-			}
-			return true
+}
+
+func TestTraceHasNoSecrets(t *testing.T) {
+	l := newReplayLab(t)
+	for driver, fields := range map[string]map[string]any{
+		"exec":      {"command": "s3cret", "args": []any{"s3cret"}},
+		"plugin":    {"password": "s3cret"},
+		"container": {"entrypoint": []any{"s3cret"}, "runtime": "kept"},
+		"qemu":      {"cmdline": "s3cret", "cloud_init": map[string]any{"user_data": "s3cret"}, "disks": []any{map[string]any{"image": "https://images.test/a?s3cret"}}},
+	} {
+		config, err := structpb.NewStruct(fields)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.ask("lab", driver, 1, 1, func(j *berthv1.Job) {
+			task := j.Groups[0].Tasks[0]
+			j.Payload, task.Driver, task.Config = []byte("s3cret"), driver, config
 		})
+	}
+	l.cfg.Recorder.Restored(l.Store.View())
+	l.write(func(*state.Tx) {})
+	l.cfg.Recorder.Sync()
+	for _, s := range []journal.Stream{journal.Trace, journal.TraceBaselines} {
+		var all []byte
+		err := l.cfg.Journal.Scan(t.Context(), s, journal.ID{}, func(r journal.Record) bool { all = append(all, r.Value...); return true })
+		if err != nil || bytes.Contains(all, []byte("s3cret")) || !bytes.Contains(all, []byte("kept")) {
+			t.Errorf("stream %d (%v) has a secret, or lacks the runtime: %q", s, err, all)
+		}
+	}
+}
+
+func TestReplayRefusesTooManyInstances(t *testing.T) {
+	l := newReplayLab(t)
+	l.ask("lab", "array", 500_001, 1)
+	l.pass(1)
+	if _, err := l.ReplayHistory(as("viewer"), &replayRequest{Until: hoursIn(1)}); !problem.Is(err, problem.Exhausted) {
+		t.Errorf("got %v, want the limit", err)
 	}
 }
 

@@ -10,6 +10,11 @@ import (
 // amount is a quantity of the resources that a replay reports.
 type amount struct{ cpuMilli, memoryMiB, gpuMilli uint64 }
 
+// minus clamps each quantity to zero.
+func (a amount) minus(b amount) amount {
+	return amount{a.cpuMilli - min(a.cpuMilli, b.cpuMilli), a.memoryMiB - min(a.memoryMiB, b.memoryMiB), a.gpuMilli - min(a.gpuMilli, b.gpuMilli)}
+}
+
 // holding is an amount that a project held in a period.
 type holding struct {
 	amount
@@ -55,7 +60,6 @@ func (w *workload) grant(g *berthv1.SchedulingTrace_Grants, i int, start int64) 
 	a := &allocation{holding: holding{size, r.project, start, never}, unit: u, group: g.GetGroup(), node: g.GetNodes()[i], local: g.GetLocalData()}
 	u.allocs, w.held, w.live[g.GetAllocs()[i]] = append(u.allocs, a), append(w.held, a), a
 	u.running++
-	w.tooLarge = w.tooLarge || len(w.held) > 2*maxInstances
 }
 
 // unitFor returns the unit that a new allocation belongs to.
@@ -70,7 +74,11 @@ func (w *workload) unitFor(r *run, key slot, start int64) *unit {
 		last := &u.attempts[len(u.attempts)-1]
 		last.end, last.interrupted = start, true
 		return u
-	case u.running == 0 && !(u.finished && endless(r.spec)): // a replacement, or the retry of a failed batch job
+	case u.running > 0: // a service's replacement, which is needed as soon as the old instance's node is down
+		if down, ok := w.downSince[u.allocs[len(u.allocs)-1].node]; ok {
+			return w.addUnit(r, key, min(max(down, u.submit), start))
+		}
+	case !u.finished || !endless(r.spec): // a replacement, or the retry of a failed batch job
 		ready := u.end
 		if u.finished {
 			ready += int64(g.GetReschedule().GetDelay().AsDuration())
@@ -88,7 +96,9 @@ func (w *workload) release(hash uint64, cause berthv1.SchedulingTrace_Releases_C
 	if a == nil {
 		return
 	}
-	delete(w.live, hash)
+	if delete(w.live, hash); cause == berthv1.SchedulingTrace_Releases_exited {
+		w.lastExit[a.node] = w.now
+	}
 	if a.end = w.now; a.unit == nil {
 		return
 	}

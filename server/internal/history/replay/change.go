@@ -57,29 +57,30 @@ func (c *change) apply(s *scenario) (*scenario, error) {
 	if !changesNodes && len(c.projects) == 0 {
 		return nil, nil
 	}
-	removed := map[uint64]bool{}
-	for _, name := range c.q.GetRemoveNodes() {
-		found, err := s.findNodes("remove_nodes", name)
+	nodes, removed := s.indexNodes(), map[uint64]bool{}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(c.q.GetRemoveNodes()))) {
+		found, err := nodes.find("remove_nodes", name)
 		if err != nil {
 			return nil, err
 		}
 		each(found, func(n *berthv1.Node) { removed[recorder.HashNode(n.GetId())] = true })
 	}
-	next := &scenario{period: s.period, batches: slices.Clone(s.batches)}
-	for _, original := range s.changes {
-		put := proto.CloneOf(original.Put)
-		if put != nil {
-			put.Nodes = slices.DeleteFunc(put.Nodes, func(n *berthv1.Node) bool { return removed[recorder.HashNode(n.GetId())] })
-			each(put.GetNamespaces(), c.applyToProject)
+	next := &scenario{period: s.period, batches: slices.Clone(s.batches), changes: slices.Clone(s.changes), otherNodes: changesNodes}
+	for i, original := range s.changes {
+		if original.Put == nil {
+			continue
 		}
-		next.changes = append(next.changes, simulator.Change{Time: original.Time, Put: put, Deleted: original.Deleted})
+		put := recorder.ShallowCopy(original.Put)
+		put.Nodes = slices.DeleteFunc(slices.Clone(put.GetNodes()), func(n *berthv1.Node) bool { return removed[recorder.HashNode(n.GetId())] })
+		put.Namespaces, next.changes[i].Put = nil, put
+		each(original.Put.GetNamespaces(), func(ns *berthv1.Namespace) { put.Namespaces = append(put.Namespaces, c.changedProject(ns)) })
 	}
 	for i, b := range next.batches {
 		if removed[b.node] && perNode(b.spec) {
 			next.batches[i] = &batch{batchKey: b.batchKey} // other batches refer to indexes
 		}
 	}
-	if err := c.addNodes(s, next); err != nil {
+	if err := c.addNodes(s, next, nodes); err != nil {
 		return nil, err
 	}
 	if changesNodes {
@@ -88,7 +89,9 @@ func (c *change) apply(s *scenario) (*scenario, error) {
 	return next, nil
 }
 
-func (c *change) applyToProject(ns *berthv1.Namespace) {
+// changedProject returns a copy of a project with the change.
+func (c *change) changedProject(original *berthv1.Namespace) *berthv1.Namespace {
+	ns := recorder.ShallowCopy(original)
 	p := c.projects[project{ns.GetName(), ns.GetId()}]
 	if p != nil && p.Weight != nil {
 		ns.Weight = p.GetWeight()
@@ -98,20 +101,25 @@ func (c *change) applyToProject(ns *berthv1.Namespace) {
 			ns.Quota = nil
 		}
 	}
+	return ns
 }
 
 // addNodes adds copies of nodes of s to next, for the whole period. Each runs the system jobs of its original.
-func (c *change) addNodes(s, next *scenario) error {
-	first, added := next.changes[0].Put, 0
+func (c *change) addNodes(s, next *scenario, nodes nodeIndex) error {
+	first, added, systemJobs := next.changes[0].Put, 0, map[uint64][]*batch{}
+	for _, b := range s.batches {
+		if perNode(b.spec) {
+			systemJobs[b.node] = append(systemJobs[b.node], b)
+		}
+	}
 	for _, add := range c.q.GetAddNodes() {
-		found, err := s.findNodes("like", add.GetLike())
+		found, err := nodes.find("like", add.GetLike())
 		if err != nil {
 			return err
 		}
 		like := found[len(found)-1]
-		hash := recorder.HashNode(like.GetId())
-		system := slices.DeleteFunc(slices.Clone(s.batches), func(b *batch) bool { return b.node != hash || !perNode(b.spec) })
-		if len(next.batches)+len(system)*int(add.GetCount()) > maxInstances {
+		system := systemJobs[recorder.HashNode(like.GetId())]
+		if len(next.batches)+len(system)*int(add.GetCount()) > maxJobs {
 			return errTooLarge()
 		}
 		for range add.GetCount() {
@@ -129,25 +137,31 @@ func (c *change) addNodes(s, next *scenario) error {
 func (b *batch) copyTo(nodeID string) *batch {
 	c := *b
 	c.node, c.instances = recorder.HashNode(nodeID), slices.Clone(b.instances)
-	for i := range c.instances {
-		if len(c.instances[i].Sites) > 0 {
-			c.instances[i].Sites = []simulator.Site{{NodeID: nodeID}}
+	for i, in := range c.instances {
+		if len(in.Recorded) > 0 {
+			c.instances[i].Recorded = []simulator.Recorded{{Time: in.Recorded[0].Time, Sites: []simulator.Site{{NodeID: nodeID}}}}
 		}
 	}
 	return &c
 }
 
-// findNodes returns the versions of the nodes with a name or an ID, oldest first.
-func (s *scenario) findNodes(field, name string) (found []*berthv1.Node, _ error) {
+// nodeIndex has the versions of the nodes with each name or ID, oldest first.
+type nodeIndex map[string][]*berthv1.Node
+
+func (s *scenario) indexNodes() nodeIndex {
+	index := nodeIndex{}
 	for n := range s.nodes {
-		if n.GetName() == name || n.GetId() == name {
-			found = append(found, n)
-		}
+		index[n.GetName()] = append(index[n.GetName()], n)
+		index[n.GetId()] = append(index[n.GetId()], n)
 	}
-	if len(found) == 0 {
+	return index
+}
+
+func (index nodeIndex) find(field, name string) ([]*berthv1.Node, error) {
+	if len(index[name]) == 0 {
 		return nil, problem.New(problem.NotFound, field, "the cluster had no node %.80q in the period", name).WithRemedy("list the nodes with berth node status")
 	}
-	return found, nil
+	return index[name], nil
 }
 
 // recomputeDefaultQuotas derives the projects' default quotas from the changed nodes, as the servers would have.

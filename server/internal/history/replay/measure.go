@@ -44,12 +44,12 @@ func (s *scenario) measure(t *timeline, order rowOrder) *berthv1.ReplayOutcome {
 		byProject[p] = &tally{row: &berthv1.ReplayRow{Namespace: p.name, NamespaceId: p.id, NamespaceDeleted: order.deleted(p)}}
 		out.Projects = append(out.Projects, byProject[p].row)
 	}
-	chart := s.newChart()
+	chart, ends := s.newChart(), s.endsOf(t)
 	for i, b := range s.batches {
 		if perNode(b.spec) {
 			continue // it waits for a node, not in the queue
 		}
-		for k, ready := range s.readyTimes(t, i) {
+		for k, ready := range b.readyTimes(t.attempts[i], ends) {
 			f := s.fateOf(b.units[k], b.instances[k].Until, ready, t.attempts[i][k], chart)
 			total.add(f)
 			byProject[b.run.project].add(f)
@@ -75,25 +75,33 @@ func (s *scenario) measure(t *timeline, order rowOrder) *berthv1.ReplayOutcome {
 // overlap returns how much of an interval is in the period.
 func (p period) overlap(start, end int64) int64 { return max(0, min(end, p.until)-max(start, p.since)) }
 
-// readyTimes returns when each unit of a batch joined the queue: after the batches that it depends on, and once
-// max_parallel allowed it.
-func (s *scenario) readyTimes(t *timeline, index int) []int64 {
-	b := s.batches[index]
-	ready := b.submit
-	for _, i := range b.after {
+// endsOf returns when each batch ended in a timeline.
+func (s *scenario) endsOf(t *timeline) []int64 {
+	ends := make([]int64, len(s.batches))
+	for i, b := range s.batches {
 		for k, attempts := range t.attempts[i] {
-			ready = max(ready, endOf(attempts, s.batches[i].instances[k].Until))
+			ends[i] = max(ends[i], endOf(attempts, b.instances[k].Until))
 		}
 	}
+	return ends
+}
+
+// readyTimes returns when each unit of a batch joined the queue: after the batches that it depends on, and once
+// max_parallel allowed it. byUnit has their attempts.
+func (b *batch) readyTimes(byUnit [][]attempt, ends []int64) []int64 {
+	ready := b.submit
+	for _, i := range b.after {
+		ready = max(ready, ends[i])
+	}
 	var freed []int64 // when the units that have started made room for others
-	for k, attempts := range t.attempts[index] {
+	for k, attempts := range byUnit {
 		if len(attempts) > 0 {
 			freed = append(freed, endOf(attempts, b.instances[k].Until))
 		}
 	}
 	slices.Sort(freed)
 	times, room := make([]int64, len(b.units)), b.maxParallel()
-	for k, attempts := range t.attempts[index] {
+	for k, attempts := range byUnit {
 		if times[k] = ready; room == 0 {
 			if times[k] = never; len(freed) > 0 {
 				times[k] = max(ready, freed[0])

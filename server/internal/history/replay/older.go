@@ -32,7 +32,7 @@ func olderStart(j *journal.Journal, first journal.Baseline, since int64) (origin
 		return origin{time: first.Time}, err
 	}
 	status := j.Status()
-	start := max(all[0].Time, status.Start(journal.Jobs).UnixNano(), status.Start(journal.Specs).UnixNano())
+	start := max(all[0].Time, status.Start(journal.Jobs).UnixNano(), status.Start(journal.Specs).UnixNano(), status.Start(journal.Events).UnixNano())
 	if max(since, start) >= first.Time {
 		return origin{time: first.Time}, nil
 	}
@@ -51,6 +51,7 @@ type older struct {
 	// jobs has the runs of each job, oldest first.
 	jobs       map[jobKey][]*olderRun
 	nodeEvents []olderEvent
+	runs       int
 	lastHash   uint64
 	// unknown has the jobs that held resources and whose spec is missing.
 	unknown map[jobKey]bool
@@ -76,11 +77,11 @@ func (w *workload) readOlder(ctx context.Context, j *journal.Journal, from, firs
 			if r.Revision <= last {
 				visit(r)
 			}
-			return r.Revision <= last && len(o.records) <= 2*maxInstances
+			return r.Revision <= last && !o.tooLarge()
 		})
 	}
 	scan(journal.Jobs, from.Revision, first.Revision, func(r journal.Record) {
-		if spec, found, _ := j.Get(journal.Specs, r.ID); found && len(o.jobs) <= maxJobs { // a missing spec is reported below
+		if spec, found, _ := j.Get(journal.Specs, r.ID); found { // a missing spec is reported below
 			o.addFinished(r, decode[berthv1.FinishedJob](r), decode[berthv1.Job](spec))
 		}
 	})
@@ -90,15 +91,17 @@ func (w *workload) readOlder(ctx context.Context, j *journal.Journal, from, firs
 	scan(journal.Changes, from.Revision, first.Revision, o.addHoldings)
 	if err != nil {
 		return err
+	} else if o.tooLarge() {
+		return errTooLarge()
 	}
 	missingNodes := o.addNodes(final.GetPut())
 	slices.SortStableFunc(o.records, func(a, b derived) int { return cmp.Compare(a.time, b.time) })
 	for _, d := range o.records {
-		if d.time < w.until && !w.tooLarge {
+		if d.time < w.until && !w.tooLarge() {
 			w.apply(d.time, d.record)
 		}
 	}
-	if w.tooLarge || len(o.jobs) > maxJobs || len(o.records) > 2*maxInstances {
+	if w.tooLarge() {
 		return errTooLarge()
 	}
 	w.warnings = append(w.warnings, fmt.Sprintf("Until %s, the history lacks details. The replay uses the quotas, weights and hardware of that time, "+
@@ -106,6 +109,10 @@ func (w *workload) readOlder(ctx context.Context, j *journal.Journal, from, firs
 	w.warnOf(len(o.unknown), "Jobs that are left out, because the history lacks their specs: %d.")
 	w.warnOf(missingNodes, "Removed nodes that are left out, because the history lacks their hardware: %d.")
 	return nil
+}
+
+func (o *older) tooLarge() bool {
+	return o.runs > maxJobs || o.lastHash > maxInstances || len(o.records) > 2*maxInstances
 }
 
 func (o *older) add(t int64, record *berthv1.SchedulingTrace) {
@@ -124,14 +131,15 @@ func (o *older) addFinished(r journal.Record, f *berthv1.FinishedJob, job *berth
 }
 
 func (o *older) addEvent(r journal.Record, e *berthv1.HistoryEvent) {
-	switch action := e.GetAction(); {
+	switch action, run := e.GetAction(), o.runAt(jobKey{e.GetNamespace(), e.GetName()}, r.Revision); {
 	case e.GetKind() == recorder.KindNode:
 		o.nodeEvents = append(o.nodeEvents, olderEvent{r.Time, e.GetName(), action})
-	case e.GetKind() == recorder.KindJob && (action == "preempted" || action == "lost"):
-		if run := o.runAt(jobKey{e.GetNamespace(), e.GetName()}, r.Revision); run != nil {
-			allocs := slices.DeleteFunc(e.GetRelated(), func(name string) bool { return !strings.HasPrefix(name, recorder.KindAlloc+"/") })
-			run.interruptions = append(run.interruptions, slices.Repeat([]uint64{r.Revision}, max(1, len(allocs)))...)
-		}
+	case e.GetKind() != recorder.KindJob || run == nil:
+	case action == "preempted" || action == "lost":
+		allocs := slices.DeleteFunc(e.GetRelated(), func(name string) bool { return !strings.HasPrefix(name, recorder.KindAlloc+"/") })
+		run.interruptions = append(run.interruptions, slices.Repeat([]uint64{r.Revision}, max(1, len(allocs)))...)
+	case action == "placed":
+		run.placements = append(run.placements, r.Revision)
 	}
 }
 

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"slices"
+	"sort"
 
 	"google.golang.org/protobuf/proto"
 
@@ -21,9 +22,13 @@ type olderRun struct {
 	// interruptions has a revision for each allocation that was preempted or lost, and has not been released.
 	interruptions []uint64
 
-	held   amount
-	groups []*olderGroup
-	live   []olderAlloc
+	// placements has the revisions in which allocations were placed.
+	placements []uint64
+
+	// held omits returned, which is what lost allocations hold from the return of their node until they have been stopped.
+	held, returned amount
+	groups         []*olderGroup
+	live           []olderAlloc
 }
 
 type olderGroup struct {
@@ -45,6 +50,7 @@ type olderAlloc struct {
 // addRun adds a run. A batch job arrives at its submit time. That of a service is the time of its last update, so
 // a service is held, which keeps it out of the queue, and appears with its first allocation.
 func (o *older) addRun(s *berthv1.SchedulingTrace_Submission, last uint64) {
+	o.runs++
 	spec := proto.CloneOf(s.GetJob())
 	if spec.Stopped = false; endless(spec) || perNode(spec) {
 		spec.Type, spec.Held = berthv1.Job_service, true
@@ -64,19 +70,25 @@ func (o *older) announce(r *olderRun, t int64) {
 
 // runAt returns the run of a job at a revision, or nil.
 func (o *older) runAt(key jobKey, revision uint64) *olderRun {
-	for _, r := range o.jobs[key] {
-		if revision <= r.last {
-			return r
-		}
+	runs := o.jobs[key]
+	i := sort.Search(len(runs), func(i int) bool { return revision <= runs[i].last })
+	if i == len(runs) {
+		return nil
 	}
-	return nil
+	return runs[i]
 }
 
 func (o *older) addHoldings(record journal.Record) {
 	for _, h := range decode[berthv1.Holdings](record).GetHoldings() {
 		key, total := jobKey{h.GetNamespace(), h.GetName()}, amount{h.GetCpuMilli(), h.GetMemoryMib(), h.GetGpuMilli()}
-		switch r := o.runAt(key, record.Revision); {
-		case h.GetKind() != recorder.KindJob:
+		if h.GetKind() != recorder.KindJob {
+			continue
+		}
+		r := o.runAt(key, record.Revision)
+		if r != nil && record.Stream == journal.Changes && !endless(r.submission.GetJob()) { // a VM also grows when it starts
+			total = r.withoutReturned(total, record.Revision)
+		}
+		switch {
 		case r == nil && total.memoryMiB > 0:
 			o.unknown[key] = true
 		case r == nil:
@@ -89,16 +101,24 @@ func (o *older) addHoldings(record journal.Record) {
 	}
 }
 
+// withoutReturned returns a total without the lost allocations in it. They show as an increase without a placement, and exit first.
+func (r *olderRun) withoutReturned(total amount, revision uint64) amount {
+	if _, placed := slices.BinarySearch(r.placements, revision); !placed {
+		r.returned = total.minus(r.held)
+	}
+	return total.minus(r.returned)
+}
+
 // grow returns the grants that raise a run's total. They divide the increase by their requests for memory.
 func (o *older) grow(r *olderRun, total amount) *berthv1.SchedulingTrace {
 	spec := r.submission.GetJob()
 	if r.groups == nil {
 		r.groups = olderGroups(spec)
 	}
-	first, added := len(r.live), uint64(0)
-	for len(r.live) < maxInstances {
+	first, added, increase := len(r.live), uint64(0), total.minus(r.held)
+	for !o.tooLarge() {
 		g, index := r.nextInstance()
-		if g == nil || added+g.memoryMiB/2 >= total.memoryMiB-r.held.memoryMiB {
+		if g == nil || added+g.memoryMiB/2 >= increase.memoryMiB {
 			break
 		}
 		if g.live++; len(g.free) > 0 {
@@ -111,10 +131,10 @@ func (o *older) grow(r *olderRun, total amount) *berthv1.SchedulingTrace {
 	}
 	record := &berthv1.SchedulingTrace{}
 	for _, a := range r.live[first:] {
-		part := func(after, before uint64) uint64 { return (after - min(after, before)) * a.group.memoryMiB / added }
+		part := func(n uint64) uint64 { return n * a.group.memoryMiB / added }
 		record.Grants = append(record.Grants, &berthv1.SchedulingTrace_Grants{
 			Namespace: spec.GetNamespace(), Job: spec.GetName(), Group: a.group.name, Allocs: []uint64{a.hash}, Nodes: []uint64{unknownNode}, Indexes: []uint32{a.index},
-			CpuMilli: part(total.cpuMilli, r.held.cpuMilli), MemoryMib: part(total.memoryMiB, r.held.memoryMiB), GpuMilli: part(total.gpuMilli, r.held.gpuMilli),
+			CpuMilli: part(increase.cpuMilli), MemoryMib: part(increase.memoryMiB), GpuMilli: part(increase.gpuMilli),
 		})
 	}
 	r.held = total

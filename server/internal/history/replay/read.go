@@ -73,10 +73,11 @@ func (w *workload) readFrom(ctx context.Context, j *journal.Journal, b journal.B
 		if r.Revision > end || r.Time >= w.until {
 			return false
 		}
+		w.bytes += len(r.Value)
 		w.apply(r.Time, decode[berthv1.SchedulingTrace](r))
-		return !w.tooLarge
+		return !w.tooLarge()
 	})
-	if w.tooLarge {
+	if w.tooLarge() {
 		return errTooLarge()
 	}
 	return err

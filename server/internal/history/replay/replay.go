@@ -21,9 +21,10 @@ import (
 )
 
 const (
-	// maxJobs and maxInstances bound the memory of a replay.
-	maxJobs      = 150_000
-	maxInstances = 1_000_000
+	// These bound the memory of a replay. maxJobs also applies to batches, and maxInstances to dependencies between them.
+	maxJobs       = 100_000
+	maxInstances  = 500_000
+	maxTraceBytes = 128 << 20
 	// never is later than every time. All times are in ns since 1970.
 	never = math.MaxInt64
 )
@@ -58,7 +59,10 @@ func Run(ctx context.Context, q Request) (*berthv1.HistoryReplay, error) {
 	if err != nil {
 		return nil, err
 	}
-	unchanged := w.scenario()
+	unchanged, err := w.scenario()
+	if err != nil {
+		return nil, err
+	}
 	changed, err := c.apply(unchanged)
 	if err != nil {
 		return nil, err
@@ -104,7 +108,8 @@ func (w *workload) warnOf(n int, format string) {
 }
 
 func errTooLarge() error {
-	return problem.New(problem.Exhausted, "since", "the period has more than %d jobs or %d instances", maxJobs, maxInstances).WithRemedy("select a shorter period")
+	return problem.New(problem.Exhausted, "since", "the replay has more than %d jobs, %d instances or %d MiB of records", maxJobs, maxInstances, maxTraceBytes>>20).
+		WithRemedy("select a shorter period")
 }
 
 // timeOf returns the zero time for never.

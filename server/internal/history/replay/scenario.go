@@ -9,7 +9,6 @@ import (
 	"github.com/berthd/berth/internal/workload/simulator"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/internal/history/recorder"
 )
 
 // unknownNode is the hash of no node.
@@ -20,12 +19,16 @@ type scenario struct {
 	period
 	batches []*batch
 	changes []simulator.Change
+	// otherNodes is set if nodes have been added or removed.
+	otherNodes bool
 }
 
 // batch holds the equal units of a run that arrive together. It is one job of the simulator.
 type batch struct {
 	batchKey
 	units []*unit
+	// lastEnd is when the last unit really ended.
+	lastEnd int64
 	// instances has an element for each unit.
 	instances []simulator.Lifetime
 	// after lists the batches that must finish first, as indexes in scenario.batches.
@@ -49,7 +52,7 @@ func (b *batch) maxParallel() int {
 }
 
 // scenario returns the period as it was.
-func (w *workload) scenario() *scenario {
+func (w *workload) scenario() (*scenario, error) {
 	s, byKey := &scenario{period: w.period, changes: w.changes}, map[batchKey]*batch{}
 	for _, u := range w.units {
 		if u.dropped || u.end <= max(w.since, u.submit) || u.submit >= w.until {
@@ -60,13 +63,16 @@ func (w *workload) scenario() *scenario {
 			byKey[key] = &batch{batchKey: key}
 			s.batches = append(s.batches, byKey[key])
 		}
-		byKey[key].units = append(byKey[key].units, u)
+		b := byKey[key]
+		b.units, b.lastEnd = append(b.units, u), max(b.lastEnd, u.end)
 	}
 	slices.SortStableFunc(s.batches, func(a, b *batch) int { return cmp.Compare(a.submit, b.submit) })
-	s.link()
-	w.warnOf(w.addInstances(s.batches), "Batch instances that did not finish in the period, and whose run times are estimated from similar jobs: %d.")
+	if len(s.batches) > maxJobs || !s.link() {
+		return nil, errTooLarge()
+	}
+	w.warnOf(w.addInstances(s), "Batch instances that did not finish in the period, and whose run times are estimated from similar jobs: %d.")
 	w.warnOf(w.bestEffort, "Best-effort instances, which are left out: %d.")
-	return s
+	return s, nil
 }
 
 func (w *workload) keyOf(u *unit) batchKey {
@@ -89,28 +95,36 @@ func (w *workload) keyOf(u *unit) batchKey {
 }
 
 // link sets the batches that each one waits for. A dependency on anything but the end of all instances shows in a
-// start before that end. Such a batch arrives when it really started.
-func (s *scenario) link() {
-	byRun := map[*run][]int{}
+// start before that end. Such a batch arrives when it really started. It reports false if there are too many links.
+func (s *scenario) link() bool {
+	type part struct {
+		run   *run
+		group string // empty for all
+	}
+	parts, links := map[part][]int{}, 0
 	for i, b := range s.batches {
-		byRun[b.run] = append(byRun[b.run], i)
+		for _, p := range []part{{b.run, ""}, {b.run, b.group}} {
+			parts[p] = append(parts[p], i)
+		}
 	}
 	for _, b := range s.batches {
 		for _, other := range b.run.after {
-			b.after = append(b.after, byRun[other]...)
+			b.after = append(b.after, parts[part{other, ""}]...)
 		}
 		for _, d := range b.spec.GroupNamed(b.group).GetGroupDependencies() {
-			for _, i := range byRun[b.run] {
-				if s.batches[i].group == d.GetName() && d.GetName() != b.group {
-					b.after = append(b.after, i)
-				}
+			if d.GetName() != b.group {
+				b.after = append(b.after, parts[part{b.run, d.GetName()}]...)
 			}
 		}
+		if links += len(b.after); links > maxInstances {
+			return false
+		}
 		started := b.firstStart()
-		if slices.ContainsFunc(b.after, func(i int) bool { return s.batches[i].lastEnd() > started }) {
+		if slices.ContainsFunc(b.after, func(i int) bool { return s.batches[i].lastEnd > started }) {
 			b.after, b.submit = nil, started
 		}
 	}
+	return true
 }
 
 func (b *batch) firstStart() int64 {
@@ -123,15 +137,8 @@ func (b *batch) firstStart() int64 {
 	return first
 }
 
-func (b *batch) lastEnd() (last int64) {
-	for _, u := range b.units {
-		last = max(last, u.end)
-	}
-	return last
-}
-
 // addInstances sets how long each unit runs, and where it did at first. It returns how many run times are estimates.
-func (w *workload) addInstances(batches []*batch) (estimated int) {
+func (w *workload) addInstances(s *scenario) (estimated int) {
 	kindOf := func(u *unit) runtimes.Kind { return runtimes.KindOf(u.spec, u.run.project.id, u.run.user) }
 	var samples []runtimes.Sample
 	for _, u := range w.units {
@@ -139,11 +146,8 @@ func (w *workload) addInstances(batches []*batch) (estimated int) {
 			samples = append(samples, runtimes.Sample{Kind: kindOf(u), RunTime: w.ranFor(u)})
 		}
 	}
-	estimator, nodes := runtimes.New(samples), map[uint64]string{}
-	for _, n := range w.changes[0].Put.GetNodes() {
-		nodes[recorder.HashNode(n.GetId())] = n.GetId()
-	}
-	for _, b := range batches {
+	estimator, nodes := runtimes.New(samples), s.nodeIDs()
+	for _, b := range s.batches {
 		for _, u := range b.units {
 			in := simulator.Lifetime{Until: timeOf(u.end)}
 			switch ran := w.ranFor(u); {
@@ -156,28 +160,44 @@ func (w *workload) addInstances(batches []*batch) (estimated int) {
 				}
 				estimated++
 			}
-			in.Sites, in.Started = b.sitesAt(u, w.since, nodes)
+			in.Recorded = b.startsOf(u, w.since, nodes)
 			b.instances = append(b.instances, in)
 		}
 	}
 	return estimated
 }
 
-// sitesAt returns where a unit ran at a time, and since when. nodes maps hashes to IDs.
-func (b *batch) sitesAt(u *unit, t int64, nodes map[uint64]string) (sites []simulator.Site, started time.Time) {
+// startsOf returns the attempts of a unit that end after a time. nodes maps hashes to IDs.
+func (b *batch) startsOf(u *unit, t int64, nodes map[uint64]string) (starts []simulator.Recorded) {
 	group := b.spec.GroupNamed(b.group)
 	for _, a := range u.allocs {
-		if a.start >= t || a.end <= t {
+		if a.end <= t {
 			continue
 		}
-		if !b.spec.IsGang(group) || b.size != (amount{}) {
-			sites = []simulator.Site{{NodeID: nodes[a.node]}}
-		} else if ask := slices.IndexFunc(b.spec.GangOf(group), func(g *berthv1.Group) bool { return g.GetName() == a.group }); ask >= 0 {
-			sites = append(sites, simulator.Site{Ask: ask, NodeID: nodes[a.node]})
+		site, gang := simulator.Site{NodeID: nodes[a.node]}, b.spec.IsGang(group) && b.size == (amount{})
+		if gang {
+			site.Ask = slices.IndexFunc(b.spec.GangOf(group), func(g *berthv1.Group) bool { return g.GetName() == a.group })
 		}
-		started = timeOf(a.start)
+		switch last := len(starts) - 1; {
+		case site.Ask < 0:
+		case gang && last >= 0 && (a.start < t || timeOf(a.start).Equal(starts[last].Time)):
+			starts[last].Sites = append(starts[last].Sites, site)
+		default:
+			starts = append(starts, simulator.Recorded{Time: timeOf(a.start), Sites: []simulator.Site{site}})
+		}
 	}
-	return sites, started
+	return slices.DeleteFunc(starts, func(r simulator.Recorded) bool { // a start in the period is of use only with all of its nodes
+		return !r.Time.Before(timeOf(t)) && (r.Sites[0].NodeID == "" || len(r.Sites) != b.allocsPerUnit())
+	})
+}
+
+func (b *batch) allocsPerUnit() (n int) {
+	group := b.spec.GroupNamed(b.group)
+	if !b.spec.IsGang(group) || b.size != (amount{}) {
+		return 1
+	}
+	each(b.spec.GangOf(group), func(g *berthv1.Group) { n += scheduler.GroupCount(g) })
+	return n
 }
 
 // ranFor returns the length of a unit's last attempt. With checkpoints, it is the sum of those that reach into the period.

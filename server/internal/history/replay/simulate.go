@@ -2,6 +2,7 @@ package replay
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -79,15 +80,12 @@ func (s *scenario) simulate(ctx context.Context, past *queuepolicy.PastUse) (*ti
 }
 
 func (s *scenario) config() simulator.Config {
-	fleet, nodes, jobs := scheduler.NewFleet(), map[uint64]string{}, plan.NewPastJobs()
+	fleet, nodes, jobs := scheduler.NewFleet(), s.nodeIDs(), plan.NewPastJobs()
 	for _, n := range s.changes[0].Put.GetNodes() {
 		// Work stays on a node that accepts no more. The first change restores what is removed here.
 		open := inService(n)
 		open.Taints, open.OperatorTaints = nil, nil
 		_, _ = fleet.UpsertNode(open) // a node with an invalid inventory accepts nothing
-	}
-	for n := range s.nodes {
-		nodes[recorder.HashNode(n.GetId())] = n.GetId()
 	}
 	for _, b := range s.batches {
 		spec, group := b.spec, b.spec.GroupNamed(b.group)
@@ -96,11 +94,12 @@ func (s *scenario) config() simulator.Config {
 			group = spec.GetGroups()[0]
 		}
 		j := jobs.Add(b.run.view, spec, group, nodes[b.node])
-		j.User, j.Submit, j.After, j.Instances, j.Checkpoints = b.run.user, time.Unix(0, b.submit), b.after, b.instances, group.GetCheckpoint() != nil
+		j.User, j.Submit, j.Instances, j.Checkpoints = b.run.user, time.Unix(0, b.submit), b.instances, group.GetCheckpoint() != nil
+		j.After = slices.DeleteFunc(slices.Clone(b.after), func(i int) bool { return len(s.batches[i].units) == 0 })
 		j.Count, j.Backlog, j.MaxParallel = b.maxParallel(), len(b.units)-b.maxParallel(), int(group.GetMaxParallel())
 	}
 	cfg := jobs.Config(fleet)
-	cfg.Now, cfg.Until, cfg.Changes = timeOf(s.since), timeOf(s.until), s.changes
+	cfg.Now, cfg.Until, cfg.Changes, cfg.FollowRecorded = timeOf(s.since), timeOf(s.until), s.changes, !s.otherNodes
 	return cfg
 }
 
@@ -115,9 +114,19 @@ func (s *scenario) nodes(yield func(*berthv1.Node) bool) {
 	}
 }
 
+// nodeIDs maps the hashes of all nodes to their IDs.
+func (s *scenario) nodeIDs() map[uint64]string {
+	ids := map[uint64]string{}
+	for n := range s.nodes {
+		ids[recorder.HashNode(n.GetId())] = n.GetId()
+	}
+	return ids
+}
+
 // inService returns a copy of a node that is up and accepts work.
 func inService(node *berthv1.Node) *berthv1.Node {
-	n := proto.CloneOf(node)
+	n := recorder.ShallowCopy(node)
+	n.StatusTime = nil
 	n.Status, n.Eligibility, n.Drain, n.Hold, n.Conditions = berthv1.Node_ready, berthv1.Node_eligible, nil, nil, nil
 	return n
 }

@@ -31,9 +31,15 @@ type workload struct {
 	live map[uint64]*allocation
 	held []*allocation
 
-	jobs, bestEffort int
-	tooLarge         bool
-	warnings         []string
+	// lastExit has the time of the last exit that each node reported, and downSince that at which it was marked down.
+	lastExit, downSince map[uint64]int64
+
+	jobs, bytes, bestEffort int
+	warnings                []string
+}
+
+func (w *workload) tooLarge() bool {
+	return w.jobs > maxJobs || len(w.units) > maxInstances || len(w.held) > 2*maxInstances || w.bytes > maxTraceBytes
 }
 
 // project tells namespaces of the same name apart.
@@ -93,7 +99,7 @@ func (u *unit) waits() bool { return u != nil && u.end == never && u.running == 
 func newWorkload(p period) *workload {
 	store := newSettingsStore()
 	return &workload{
-		period: p, settings: store, view: store.View(),
+		period: p, settings: store, view: store.View(), lastExit: map[uint64]int64{}, downSince: map[uint64]int64{},
 		projects: map[project]bool{}, groups: map[string]*berthv1.Group{}, runs: map[jobKey]*run{}, live: map[uint64]*allocation{},
 	}
 }
@@ -135,7 +141,6 @@ func (w *workload) applyJob(s *berthv1.SchedulingTrace_Submission, submitted int
 		}
 		w.runs[key], w.projects[r.project] = r, true
 		w.jobs++
-		w.tooLarge = w.tooLarge || w.jobs > maxJobs
 	}
 	w.shareGroups(spec)
 	deferred := spec.GetHeld() || r.spec != nil && !proto.Equal(r.spec.GetBeginTime(), spec.GetBeginTime())
@@ -199,7 +204,7 @@ func (w *workload) trim(r *run, deferred bool) {
 func (w *workload) fill(r *run, submit int64) {
 	for _, g := range r.spec.GetGroups() {
 		n := wanted(r.spec, g)
-		for i := uint32(0); i < n && !w.tooLarge; i++ {
+		for i := uint32(0); i < n && !w.tooLarge(); i++ {
 			if key := (slot{group: g.GetName(), index: i}); r.slots[key] == nil {
 				w.addUnit(r, key, submit).queued = true
 			}
@@ -217,7 +222,6 @@ func (w *workload) addUnit(r *run, key slot, submit int64) *unit {
 	if w.units = append(w.units, u); !r.over {
 		r.slots[key] = u
 	}
-	w.tooLarge = w.tooLarge || len(w.units) > maxInstances
 	return u
 }
 
