@@ -52,6 +52,7 @@ type hosts struct {
 	byName map[string]*berthv1.Node
 	claims map[string]int // number of machines by host name
 	lost   int            // number of lost hosts, excluding fenced ones
+	awake  int            // number of hosts that no pool has powered off
 	since  time.Time      // when this server became the leader
 	// suspects holds the machines whose host is lost, or that have fencing state to clear.
 	suspects map[machineKey]bool
@@ -70,7 +71,7 @@ func surveyHosts(view *state.View, since time.Time) *hosts {
 	return h
 }
 
-// count fills in byName, claims and lost.
+// count fills in byName, claims, lost and awake.
 func (h *hosts) count(view *state.View) {
 	for n := range view.Nodes("") {
 		other := h.byName[n.GetName()]
@@ -86,6 +87,9 @@ func (h *hosts) count(view *state.View) {
 	for name, n := range h.byName {
 		if isLost(n) && !accounted[name] {
 			h.lost++
+		}
+		if n.GetStatus() != berthv1.Node_asleep {
+			h.awake++
 		}
 	}
 }
@@ -140,8 +144,8 @@ func (c *change) fence(h *hosts, quorumRisk func() string) {
 		m.FenceBlocked = risk
 	case h.claims[host.GetName()] > 1: // powering off the wrong machine would release allocations that are still running
 		m.FenceBlocked = "several machines name host " + host.GetName()
-	case h.lost > 1 && h.lost*100 > len(h.byName)*int(p.GetMaxLostPercent()):
-		m.FenceBlocked = fmt.Sprintf("%d of %d hosts are lost, which suggests a network partition", h.lost, len(h.byName))
+	case h.lost > 1 && h.lost*100 > h.awake*int(p.GetMaxLostPercent()):
+		m.FenceBlocked = fmt.Sprintf("%d of %d hosts are lost, which suggests a network partition", h.lost, h.awake)
 	case len(p.GetRecent()) >= int(p.GetBudget()):
 		m.FenceBlocked = fmt.Sprintf("the budget of %d per %s is spent", p.GetBudget(), p.GetWindow().AsDuration())
 	case m.GetConductor().GetNodeId() == "" || m.GetConductor().GetNodeId() == host.GetId():

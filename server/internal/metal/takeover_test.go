@@ -149,6 +149,22 @@ func TestFencingMovesOnlyVMsOnSharedStorage(t *testing.T) {
 	})
 }
 
+// Sleeping hosts must not make a partition of the others look small.
+func TestFencingIgnoresSleepingHosts(t *testing.T) {
+	inBubble(t, func(f *fixture) {
+		c := f.conductor("c1", "")
+		hosts := f.hosts(c, 8)
+		for _, id := range hosts[2:] {
+			hold := &berthv1.HoldChange{Owner: "node_pool/default", Action: berthv1.HoldChange_acquire, Power: &berthv1.HostPower{Phase: berthv1.HostPower_off}}
+			f.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{NodeIds: []string{id}, Hold: hold}}})
+		}
+		f.setStatus(berthv1.Node_down, hosts...)
+		f.sleep(10 * time.Minute)
+		f.equal(c.work(), "")
+		f.contains(f.machine("m0").GetFenceBlocked(), "2 of 3 hosts are lost")
+	})
+}
+
 func TestFencingHoldsBack(t *testing.T) {
 	inBubble(t, func(f *fixture) {
 		c := f.conductor("c1", "")

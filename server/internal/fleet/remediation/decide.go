@@ -158,6 +158,9 @@ func silent(n *berthv1.Node) bool {
 // faultsOf returns the conditions that open an incident: those that stop placement or have a rule.
 // The only fault of a silent node is its silence, since its conditions are outdated.
 func (r *round) faultsOf(n *berthv1.Node) (faults []*berthv1.NodeCondition) {
+	if n.GetStatus() == berthv1.Node_asleep {
+		return nil
+	}
 	if silent(n) {
 		// Silence is expected of a node that was replaced, or that others took out of service.
 		ours := strings.HasPrefix(n.GetHold().GetOwner(), Kind+"/")
@@ -209,7 +212,7 @@ func (r *round) pause() {
 	for _, p := range r.Policies {
 		selected, faulty, widespread := r.Omitted.Selected[p.Name], 0, ""
 		for _, n := range r.Nodes {
-			if r.byName[n.GetName()] != n && silent(n) || !p.selects(n) {
+			if r.byName[n.GetName()] != n && silent(n) || n.GetStatus() == berthv1.Node_asleep || !p.selects(n) {
 				continue
 			}
 			faults := r.faultsOf(n)
