@@ -127,7 +127,7 @@ func TestReservationsAndGangsWakeHosts(t *testing.T) {
 	})
 }
 
-func TestPoolPowerWaitsOutAMassOutage(t *testing.T) {
+func TestMassOutageOnlyWakesHosts(t *testing.T) {
 	suite.Full(t)
 	inPowerLab(t, 1, 4, func(l *powerLab) {
 		policy := quickSleep()
@@ -141,9 +141,26 @@ func TestPoolPowerWaitsOutAMassOutage(t *testing.T) {
 		if l.pass(5 * time.Minute); l.status().GetPaused() == "" {
 			l.t.Errorf("the pool is not paused: %v", l.status())
 		}
-		l.expectLog("")
+		l.expectLog("m4 boot")
 		l.agents[0].setPartitioned(false)
 		l.untilStates("on down on on")
+	})
+}
+
+func TestIneligibleHostStaysAsleep(t *testing.T) {
+	suite.Full(t)
+	inPowerLab(t, 1, 2, func(l *powerLab) {
+		l.setPolicy(quickSleep())
+		l.untilStates("on asleep")
+		set := func(e berthv1.Node_Eligibility) {
+			l.must(berthv1.NewNodeServiceClient(l.conn()).SetNodeEligibility(l.t.Context(), &berthv1.SetNodeEligibilityRequest{NodeId: "a2", Eligibility: e}))
+		}
+		set(berthv1.Node_ineligible)
+		l.register(wholeHosts("pair", 2, "10m"))
+		l.pass(2 * time.Minute)
+		l.expectLog("m2 power_off")
+		set(berthv1.Node_eligible)
+		l.untilRunning(2)
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/network/northbound"
 )
 
 // hostsWith returns a state with the nodes h1 to h5, whose IDs are their names.
@@ -219,6 +220,9 @@ func TestNetworkLosses(t *testing.T) {
 	}
 	const cutOff = "lost: network shop/front loses its gateway"
 	three := []string{"sh1", "sh2", "sh3"}
+	if got := northbound.GatewayNodes(network(three, 4, 5)); fmt.Sprint(got) != "map[h4:true h5:true]" {
+		t.Errorf("the gateways that a pool keeps on are %v", got)
+	}
 	expectLoss(t, network(three, 4), feature.Loss{}, "h4", cutOff)
 	expectLoss(t, network(three, 4, 5), feature.Loss{}, "h4", "")
 	expectLoss(t, network(three, 4, 5), feature.Loss{Stopped: map[string]bool{"h5": true}}, "h4", cutOff)

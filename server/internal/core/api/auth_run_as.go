@@ -45,7 +45,12 @@ func drivingAlloc(needs acl.Capability) permit.Rule {
 		if err != nil {
 			return err
 		}
-		return runas.Authorize(ctx, rpc.JobOfAlloc(c.View(), alloc))
+		job := rpc.JobOfAlloc(c.View(), alloc)
+		borrowed := job.GetOwner() != "" && job.GroupNamed(alloc.GetGroup()).MetalTask() != nil
+		if borrowed && c.Permissions().Missing(acl.NodeWrite) != 0 { // the host runs the work of every project
+			return problem.New(problem.Denied, "alloc_id", "permission denied: the allocation is a host of %s, and needs capability %q", job.GetOwner(), acl.NodeWrite)
+		}
+		return runas.Authorize(ctx, job)
 	})
 }
 

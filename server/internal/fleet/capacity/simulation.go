@@ -120,7 +120,7 @@ func (s *Simulation) NetworkRisk(nodeID string, held []string) *berthv1.FailureI
 // Wakeable returns the sleeping hosts that a pool powers on when its work or its margin needs them.
 func Wakeable(view *state.View) (ids []string) {
 	for n := range view.Nodes("") {
-		if n.GetStatus() == berthv1.Node_asleep && n.GetHold().GetPower().GetPhase() != berthv1.HostPower_failed {
+		if n.GetStatus() == berthv1.Node_asleep && n.GetHold().GetPower().GetPhase() != berthv1.HostPower_failed && !n.GetHold().GetOverridden() {
 			ids = append(ids, n.GetId())
 		}
 	}

@@ -23,26 +23,30 @@ const maxJoinFailures = 3
 // expectedSuffix follows a machine's ID in the ID of the node that the simulations expect on it.
 const expectedSuffix = "/host"
 
-// config returns the system to install, with its images pinned.
-func (r *round) config() *berthv1.MetalConfig {
+// pinnedConfig returns the system that a node_pool installs, with its images pinned.
+func pinnedConfig(pool *berthv1.Resource) *berthv1.MetalConfig {
 	config := &berthv1.MetalConfig{}
-	resource.DecodeStored(r.resource.GetResolved(), config)
+	resource.DecodeStored(pool.GetResolved(), config)
 	return config
 }
 
-// borrowable returns the expected hosts of the machines that the pool may borrow now, smallest first.
-func (r *round) borrowable() (hosts []*berthv1.Node) {
-	b := r.policy.GetBorrow()
-	left := int(b.GetMaxMachines())
+// mayBorrow reports whether the pool's limits allow another loan.
+func (r *round) mayBorrow() bool {
+	left := int(r.policy.GetBorrow().GetMaxMachines())
 	for _, loan := range r.record.GetLoans() {
 		if loan.GetPhase() != berthv1.MachineLoan_returning {
 			left--
 		}
 	}
-	if left <= 0 || r.record.joinFailures(r.now) >= maxJoinFailures {
+	return left > 0 && r.paused == "" && r.record.joinFailures(r.now) < maxJoinFailures
+}
+
+// borrowable returns the expected hosts of the machines that the pool may borrow now, smallest first.
+func (r *round) borrowable() (hosts []*berthv1.Node) {
+	if !r.mayBorrow() {
 		return nil
 	}
-	config := r.config()
+	config := pinnedConfig(r.resource)
 	for m := range r.view.Machines("") {
 		if r.isFree(m, config) {
 			hosts = append(hosts, r.expectedHost(m.GetId()))
@@ -122,8 +126,7 @@ func (r *round) guessHost(machineID string, except *berthv1.Node) *berthv1.Node 
 // borrow records the loan of the machine behind an expected host. advanceLoan installs it.
 func (r *round) borrow(ctx context.Context, expected *berthv1.Node, reason string) error {
 	b, m := r.policy.GetBorrow(), r.view.Machine(strings.TrimSuffix(expected.GetId(), expectedSuffix))
-	current := slices.DeleteFunc(slices.Clone(r.record.GetLoans()), func(l *berthv1.MachineLoan) bool { return l.GetPhase() == berthv1.MachineLoan_returning })
-	if len(current) >= int(b.GetMaxMachines()) {
+	if !r.mayBorrow() {
 		return nil
 	}
 	id := strings.ToLower(rand.Text())
@@ -134,15 +137,17 @@ func (r *round) borrow(ctx context.Context, expected *berthv1.Node, reason strin
 	return r.note(ctx, hostName(m), "borrow", reason)
 }
 
-// installJob returns the job that installs a borrowed machine.
+// installJob returns the job that installs a borrowed machine. It preempts nothing, and cannot be preempted or drained,
+// which would cut the power of a host that runs work.
 func installJob(pool string, b *berthv1.PoolBorrowPolicy, config *berthv1.MetalConfig, loan *berthv1.MachineLoan) *berthv1.Job {
 	config = proto.CloneOf(config)
 	config.CloudInit, config.Join = cmp.Or(config.GetCloudInit(), &berthv1.MetalCloudInit{}), cmp.Or(config.GetJoin(), &berthv1.MetalJoin{})
 	meta := map[string]string{fleetkind.LoanMeta: loan.GetId()}
 	maps.Copy(meta, config.GetJoin().GetMeta())
 	config.CloudInit.Hostname, config.Join.Pool, config.Join.Meta = loan.GetMachineName(), pool, meta
-	return &berthv1.Job{Namespace: loan.GetNamespace(), Name: loan.GetJob(), NodePool: b.GetMachinePool(), Groups: []*berthv1.Group{{
+	return &berthv1.Job{Namespace: loan.GetNamespace(), Name: loan.GetJob(), NodePool: b.GetMachinePool(), Priority: 1, Groups: []*berthv1.Group{{
 		Name:        "host",
+		Disruption:  &berthv1.Disruption{MaxUnavailable: "0"},
 		Constraints: []*berthv1.Constraint{{Attribute: berthv1.MachineAttribute, Operator: "=", Value: loan.GetMachineId()}},
 		Tasks:       []*berthv1.Task{{Name: "os", Driver: berthv1.MetalDriver, Config: resource.Encode(config)}},
 	}}}

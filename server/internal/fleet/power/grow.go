@@ -56,6 +56,7 @@ func (r *round) sleepers() (hosts []*berthv1.Node) {
 		case phase == berthv1.HostPower_draining:
 			rank[n] = 1
 		case r.record.loanOf(n) != nil: // it is being erased
+		case n.GetHold().GetOverridden(): // it would stay ineligible
 		case phase == berthv1.HostPower_off && wakeable && p.GetReason() == "":
 			rank[n] = 2
 		case phase == berthv1.HostPower_stopping && p.GetReason() == "":
@@ -104,10 +105,12 @@ func (r *round) wanted(p planner) ([]*berthv1.Node, map[string]string) {
 		return nil, nil
 	}
 	// While allocations move, they and their successors both hold grants, which would understate the margin.
-	moving := leaving != nil && leaving.GetDrain().GetDoneTime() == nil
-	hosts, reasons := p.wanted(slices.Concat(sleepers, r.borrowable()), !moving)
-	if r.contentRevision = 0; len(hosts) == 0 {
+	margin := leaving.GetDrain().GetDoneTime() != nil || leaving == nil && !r.now.Before(r.nextMargin)
+	start := time.Now()
+	hosts, reasons := p.wanted(slices.Concat(sleepers, r.borrowable()), margin)
+	if r.contentRevision = 0; len(hosts) == 0 && margin {
 		r.contentTime, r.contentRevision = r.now, r.view.Revision()
+		r.nextMargin = r.now.Add(surveyRestFactor * time.Since(start))
 	}
 	return hosts, reasons
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/berthd/berth/internal/core/resource"
 	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
@@ -52,8 +51,7 @@ func addFailures(r *feature.Report, pool string) {
 		r.Add(p)
 	}
 	if stored, policy := policyOf(r.View, pool); policy.GetBorrow() != nil {
-		config := &berthv1.MetalConfig{}
-		if resource.DecodeStored(stored.GetResolved(), config); r.View.ResolveImage(policy.GetBorrow().GetProject(), config.Payload()) == nil {
+		if config := pinnedConfig(stored); r.View.ResolveImage(policy.GetBorrow().GetProject(), config.Payload()) == nil {
 			r.Add(feature.Problem{
 				Kind: fleetkind.NodePool.Name, Name: pool, Check: "borrow", Summary: "cannot borrow machines", Cause: "image " + config.Payload() + " was deleted",
 				NextStep: "import the image again, and change generation in the config of its borrow block",

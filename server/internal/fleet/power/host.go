@@ -23,6 +23,9 @@ const (
 	// defaultWakeTimeout applies after the removal of the power block.
 	defaultWakeTimeout = 15 * time.Minute
 	wattsTimeout       = 5 * time.Second
+	// restoreWindow is how close to the start of a term a host must have gone down for a restore to explain it. Machines
+	// stay marked as restored, and a host that an operator powers off later must stay off.
+	restoreWindow = 30 * time.Minute
 )
 
 // advance takes the next step of a host that the pool holds.
@@ -45,7 +48,7 @@ func (r *round) advance(ctx context.Context, n *berthv1.Node) error {
 	case phase == berthv1.HostPower_failed && (r.policy.GetPower() == nil || n.GetHold().GetOverridden()):
 		return r.release(ctx, n, "fail", "it counts as down from now on")
 	case phase == berthv1.HostPower_failed && r.since(p.GetSince()) < retryAfter:
-	case request != "" && r.mayWake() && (r.paused == "" || r.policy.GetPower() == nil):
+	case request != "" && r.mayWake() && (!r.frozen() || r.policy.GetPower() == nil):
 		return r.wake(ctx, n, request)
 	}
 	return nil
@@ -87,7 +90,7 @@ func (r *round) giveUp(ctx context.Context, n *berthv1.Node, step, reason string
 // watchDrain cancels a drain that has met an obstacle. adjust completes the others.
 func (r *round) watchDrain(ctx context.Context, n *berthv1.Node) error {
 	p := n.GetHold().GetPower()
-	if why := cmp.Or(p.GetReason(), r.paused, r.obstacle(n)); why != "" {
+	if why := r.objection(n); why != "" {
 		return r.keep(ctx, n, why)
 	}
 	if n.GetDrain().GetDoneTime() == nil && r.since(p.GetSince()) > drainTimeout {
@@ -133,8 +136,8 @@ func (r *round) powerOff(ctx context.Context, n *berthv1.Node) error {
 		return r.giveUp(ctx, n, stepPowerOff, fmt.Sprintf("its agent kept running while machine %s was off, so the BMC may be that of another host", m.GetName()))
 	case done || started && m.Busy() && (alive || r.since(p.GetSince()) < stopTimeout):
 		return nil // the host must not return to service while the operation may cut its power
-	case !started && alive && cmp.Or(r.request(n), p.GetReason(), r.paused) != "":
-		return r.keep(ctx, n, cmp.Or(r.request(n), p.GetReason(), r.paused))
+	case !started && alive && r.objection(n) != "":
+		return r.keep(ctx, n, r.objection(n))
 	case !started && metal.PowerObstacle(m) == "":
 		return r.Machines.Controller.PowerHost(ctx, m.GetId(), false, reason)
 	case alive:
@@ -205,7 +208,8 @@ func (r *round) recoverRestored(ctx context.Context, n *berthv1.Node) error {
 	const reason = "its host may have been asleep when a snapshot was restored"
 	m := machines[0]
 	fenced := m.GetFenceTime().AsTime().After(n.GetStatusTime().AsTime())
-	if !m.GetRestored() || m.GetPower() != berthv1.Machine_off || fenced || metal.PowerObstacle(m) != "" || m.GetLastOperation().GetReason() == reason || !r.mayWake() {
+	restored := m.GetRestored() && n.GetStatusTime().AsTime().Sub(r.firstRound).Abs() < restoreWindow
+	if !restored || m.GetPower() != berthv1.Machine_off || fenced || metal.PowerObstacle(m) != "" || m.GetLastOperation().GetReason() == reason || !r.mayWake() {
 		return nil
 	}
 	r.wakes++

@@ -1,6 +1,7 @@
 package power
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -40,18 +41,24 @@ func (r *round) nodeOf(loan *berthv1.MachineLoan) (node *berthv1.Node) {
 // advanceLoan takes the next step of a borrowed machine.
 func (r *round) advanceLoan(ctx context.Context, loan *berthv1.MachineLoan) error {
 	n, m := r.nodeOf(loan), r.view.Machine(loan.GetMachineId())
+	stopping := n.GetHold().GetPower().GetPhase() == berthv1.HostPower_stopping
 	switch phase := loan.GetPhase(); {
 	case phase == berthv1.MachineLoan_returning:
 		return r.handBack(ctx, loan, n, m)
-	case n.GetHold().GetPower().GetPhase() == berthv1.HostPower_stopping:
+	case stopping && r.objection(n) != "":
+		return r.keep(ctx, n, r.objection(n))
+	case stopping:
 		return r.enterLoan(ctx, loan, berthv1.MachineLoan_returning, "return", "the pool does not need it")
 	case n != nil && n.GetId() != loan.GetNodeId():
 		loan.NodeId = n.GetId()
 		return r.enterLoan(ctx, loan, berthv1.MachineLoan_joined, "join", loan.GetReason())
 	case phase == berthv1.MachineLoan_installing:
 		return r.install(ctx, loan, m)
-	case n == nil && r.localData(&berthv1.Node{Id: loan.GetNodeId()}) == "":
-		return r.enterLoan(ctx, loan, berthv1.MachineLoan_returning, "return", "its node was removed")
+	case n == nil:
+		// Garbage collection also removes a node, whatever its disks hold.
+		if gone := (&berthv1.Node{Id: loan.GetNodeId(), Name: loan.GetMachineName()}); cmp.Or(r.localData(gone), r.role(gone)) == "" {
+			return r.enterLoan(ctx, loan, berthv1.MachineLoan_returning, "return", "its node was removed")
+		}
 	}
 	return nil
 }
@@ -85,7 +92,7 @@ func (r *round) install(ctx context.Context, loan *berthv1.MachineLoan, m *berth
 	case r.jobOf(loan) == nil:
 		owner := proto.CloneOf(r.resource)
 		owner.Namespace = loan.GetNamespace()
-		job, err := owned.Admit(r.view, owner, installJob(r.pool, b, r.config(), loan))
+		job, err := owned.Admit(r.view, owner, installJob(r.pool, b, pinnedConfig(r.resource), loan))
 		if err == nil && r.view.Namespace(loan.GetNamespace()) == nil {
 			err = fmt.Errorf("project %s does not exist", loan.GetNamespace())
 		}

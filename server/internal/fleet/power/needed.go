@@ -7,10 +7,15 @@ import (
 	"strings"
 
 	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/fleet/upgradecheck"
 	"github.com/berthd/berth/server/internal/metal"
 )
+
+// serialAttribute is the serial number that an agent reads from its host's firmware.
+const serialAttribute = "machine.serial"
 
 // findRequests returns the reasons for which hosts must be on regardless of their use, by node ID.
 func (r *round) findRequests() map[string]string {
@@ -47,7 +52,8 @@ func (r *round) findRequests() map[string]string {
 func (r *round) ownRequest(n *berthv1.Node) string {
 	off, expiry := n.GetHold().GetPower().GetOffTime(), r.view.NodeCertificate(n.GetId()).GetExpireTime()
 	switch {
-	case n.GetHold().GetPower() != nil && n.GetHold().GetOverridden():
+	case n.GetHold().GetPower() != nil && n.GetHold().GetOverridden() && (n.GetStatus() == berthv1.Node_ready || n.GetEligibility() == berthv1.Node_eligible):
+		// A sleeping host that is made ineligible stays off, because an operator may be working on it.
 		return "an operator has changed its drain or eligibility"
 	case r.record.loanOf(n) != nil:
 	case r.policy.GetPower() == nil:
@@ -73,9 +79,24 @@ func (r *round) obstacle(n *berthv1.Node) string {
 	case f != nil:
 		return fmt.Sprintf("its %s has failed: %s", f.GetStep(), f.GetReason())
 	}
-	for _, check := range []func(*berthv1.Node) string{r.request, r.role, r.machineObstacle, r.localData, r.fixedWork} {
+	for _, check := range []func(*berthv1.Node) string{r.request, r.fault, r.role, r.machineObstacle, r.localData, r.fixedWork} {
 		if why := check(n); why != "" {
 			return why
+		}
+	}
+	return ""
+}
+
+// objection returns why a held host must return to service instead of being given up, or "".
+func (r *round) objection(n *berthv1.Node) string {
+	return cmp.Or(n.GetHold().GetPower().GetReason(), r.paused, r.obstacle(n))
+}
+
+// fault returns a condition that keeps work off a host, or "". Sleep would hide it, and no work would wake the host.
+func (r *round) fault(n *berthv1.Node) string {
+	for _, c := range n.GetConditions() {
+		if c.GetStopsPlacement() && r.record.loanOf(n) == nil {
+			return "it has the condition " + c.GetType()
 		}
 	}
 	return ""
@@ -88,7 +109,16 @@ func (r *round) role(n *berthv1.Node) string {
 	for range r.view.MachinesOfConductor(n.GetId()) {
 		return "it is the conductor of machines"
 	}
-	switch impacts := r.dependents(n.GetId()); {
+	// The failure check omits servers that do not vote, and daemons that have already stopped.
+	raft, err := r.raft()
+	ceph := storagekind.CephStatus(r.view.Resource(storagekind.Ceph.Ref("", storagekind.Ceph.FixedName)))
+	switch impacts := r.losses().Stop(n.GetId()); {
+	case err != nil:
+		return "the places of the servers are unknown"
+	case len(upgradecheck.Voters(slices.Concat(raft.GetPeers(), raft.GetAbsent())).On(n)) > 0:
+		return "it runs a server"
+	case slices.ContainsFunc(ceph.GetHosts(), func(h *berthv1.CephHostStatus) bool { return h.GetNodeId() == n.GetId() }):
+		return "it is a Ceph host"
 	case len(impacts) > 0:
 		return strings.TrimSuffix("without it, "+impacts[0].GetSummary()+": "+impacts[0].GetReason(), ": ")
 	case len(n.GetAnnouncements()) > 0:
@@ -109,6 +139,8 @@ func (r *round) machineObstacle(n *berthv1.Node) string {
 	switch loan := r.record.loanOf(n); {
 	case loan != nil && loan.GetPhase() != berthv1.MachineLoan_joined:
 		return "its loan is " + loan.GetPhase().String()
+	case loan != nil && !belongsTo(r.view.Machine(loan.GetMachineId()), loan):
+		return "its machine no longer belongs to the pool"
 	case loan != nil:
 		return metal.PowerObstacle(r.view.Machine(loan.GetMachineId()))
 	case len(machines) == 0:
@@ -118,7 +150,19 @@ func (r *round) machineObstacle(n *berthv1.Node) string {
 	case n.GetHold().GetPower() != nil && n.GetHold().GetPower().GetMachineId() != machines[0].GetId():
 		return "another machine names it now"
 	}
-	return metal.PowerObstacle(machines[0])
+	return cmp.Or(mismatch(n, machines[0]), metal.PowerObstacle(machines[0]))
+}
+
+// mismatch returns evidence that a machine which names a host is that of another host, or "".
+func mismatch(n *berthv1.Node, m *berthv1.Machine) string {
+	own, inspected := strings.TrimSpace(n.GetAttributes()[serialAttribute]), strings.TrimSpace(m.GetInventory().GetSerial())
+	switch installed := m.GetInstallation().GetNodeName(); {
+	case own != "" && inspected != "" && own != inspected:
+		return "machine " + m.GetName() + " names it, but has another serial number"
+	case installed != "" && installed != n.GetName():
+		return "machine " + m.GetName() + " names it, but was installed as " + installed
+	}
+	return ""
 }
 
 // localData returns what only a host stores, or "". A job that needs a host volume wakes the host, but a borrowed

@@ -83,7 +83,7 @@ func (s *Service) run(ctx context.Context) {
 		}.Run},
 		Reconcile: func(ctx context.Context, name string) (time.Duration, error) {
 			m := cmp.Or(memories[name], &memory{firstRound: time.Now()})
-			r := s.newRound(name, m)
+			r := s.newRound(ctx, name, m)
 			if r == nil {
 				delete(memories, name)
 				s.reports.Delete(name)

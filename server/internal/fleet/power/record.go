@@ -120,7 +120,7 @@ func (rec *record) failure(id string, now time.Time) *berthv1.PoolPowerFailure {
 // loanOf returns the loan of a borrowed host, or nil.
 func (rec *record) loanOf(n *berthv1.Node) *berthv1.MachineLoan {
 	for _, loan := range rec.GetLoans() {
-		if loan.GetId() == n.GetMeta()[fleetkind.LoanMeta] {
+		if loan.GetId() == n.GetMeta()[fleetkind.LoanMeta] && loan.GetMachineName() == n.GetName() {
 			return loan
 		}
 	}

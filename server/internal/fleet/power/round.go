@@ -11,6 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
+	"github.com/berthd/berth/server/internal/fleet/capacity"
 	"github.com/berthd/berth/server/internal/fleet/outage"
 	"github.com/berthd/berth/server/internal/metal"
 )
@@ -28,12 +29,14 @@ type memory struct {
 	// spare lists the hosts that the pool can do without together, oldest first.
 	spare []spareHost
 	// refused holds the latest reason why a simulation kept a host on, by node ID.
-	refused    map[string]refusal
-	nextSurvey time.Time
+	refused map[string]refusal
+	// nextSurvey and nextMargin pace the simulations that fail every host.
+	nextSurvey, nextMargin time.Time
 }
 
 // report is what a round has found out for the status.
 type report struct {
+	// paused is why no host is given up or borrowed now, or "".
 	paused string
 	// reasons says why each host stays on, by node ID.
 	reasons map[string]string
@@ -54,9 +57,11 @@ type round struct {
 	hosts    []*berthv1.Node
 	machines map[string][]*berthv1.Machine // by host name
 	// requests holds the reasons for which hosts must be on regardless of their use, by node ID.
-	requests   map[string]string
-	dependents func(nodeID ...string) []*berthv1.FailureImpact
-	gateways   func() map[string]bool
+	requests map[string]string
+	// These cost a call or a pass over the state, and most rounds need none of them.
+	raft     func() (*berthv1.GetRaftResponse, error)
+	losses   func() *capacity.Simulation
+	gateways func() map[string]bool
 	// wakes counts the hosts that were powered on in the last minute.
 	wakes int
 	// acted is set once the round has made its view outdated.
@@ -64,13 +69,15 @@ type round struct {
 }
 
 // newRound returns nil if the pool has nothing to manage.
-func (s *Service) newRound(pool string, m *memory) *round {
+func (s *Service) newRound(ctx context.Context, pool string, m *memory) *round {
 	view := s.Store.View()
 	r := &round{Service: s, memory: m, pool: pool, owner: ownerPrefix + pool, view: view, now: time.Now(), record: loadRecord(view, pool)}
 	if r.resource, r.policy = policyOf(view, pool); r.policy == nil && r.record.revision == 0 {
 		return nil
 	}
 	r.hosts, r.machines = hostsOf(view, pool), metal.MachinesByHost(view)
+	r.raft = sync.OnceValues(func() (*berthv1.GetRaftResponse, error) { return s.Core.RaftStatus(ctx) })
+	r.losses = sync.OnceValue(func() *capacity.Simulation { return s.Capacity.Simulate(ctx, view) })
 	r.gateways = sync.OnceValue(func() map[string]bool { return s.Gateways(view) })
 	for _, e := range r.record.GetEvents() {
 		if e.GetAction() == "borrow" && r.since(e.GetTime()) < time.Minute {
@@ -99,7 +106,7 @@ func (r *round) since(t interface{ AsTime() time.Time }) time.Duration { return 
 
 // run advances what has begun, and then starts hosts or gives one up. It returns the time until the next round.
 func (r *round) run(ctx context.Context) (time.Duration, error) {
-	r.paused, r.requests, r.dependents = pauseReason(r.view, r.now), r.findRequests(), r.Capacity.Simulate(ctx, r.view).Stop
+	r.paused, r.requests = pauseReason(r.view, r.now), r.findRequests()
 	var errs []error
 	held, again := false, tick
 	for _, n := range r.hosts {
@@ -108,7 +115,7 @@ func (r *round) run(ctx context.Context) (time.Duration, error) {
 			if p.GetPhase() != berthv1.HostPower_off && p.GetPhase() != berthv1.HostPower_failed {
 				again = busyTick
 			}
-		} else if r.paused == "" {
+		} else if !r.frozen() {
 			errs = append(errs, r.recoverRestored(ctx, n))
 		}
 	}
@@ -119,7 +126,7 @@ func (r *round) run(ctx context.Context) (time.Duration, error) {
 	case r.acted:
 	case r.policy == nil && !held && len(r.record.GetLoans()) == 0:
 		errs = append(errs, r.record.delete(ctx, r.Leader()))
-	case r.paused != "":
+	case r.frozen():
 		r.spare, r.neededSince = nil, time.Time{}
 	default:
 		errs = append(errs, r.adjust(ctx))
@@ -149,7 +156,10 @@ func (r *round) adjust(ctx context.Context) error {
 		r.spare = nil
 		return r.grow(ctx, wanted, reasons)
 	}
-	r.neededSince = time.Time{}
+	if r.neededSince = (time.Time{}); r.paused != "" {
+		r.spare = nil
+		return nil
+	}
 	if n := r.leaving(); n.GetDrain().GetDoneTime() != nil {
 		return r.stop(ctx, n)
 	}
@@ -163,17 +173,20 @@ func (r *round) adjust(ctx context.Context) error {
 	return r.startDrain(ctx, due)
 }
 
-// pauseReason returns why no host is powered off or on for the pool's need now, or "".
+// frozen reports whether the pool wakes no host either. A mass outage does not freeze it, because the lost work needs hosts.
+func (r *round) frozen() bool { return r.view.SchedulerConfig().GetPaused() }
+
+// pauseReason returns report.paused.
 func pauseReason(view *state.View, now time.Time) string {
 	var pacer outage.Pacer
 	for n := range view.Nodes("") {
 		pacer.Track(nil, n)
 	}
 	switch pacer.Update(now); {
-	case pacer.Active():
-		return "many nodes went silent at once"
 	case view.SchedulerConfig().GetPaused():
 		return "the scheduler is paused"
+	case pacer.Active():
+		return "many nodes went silent at once, so hosts are only woken"
 	}
 	return ""
 }

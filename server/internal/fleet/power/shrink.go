@@ -45,6 +45,9 @@ func (r *round) timing(n *berthv1.Node) (idle, interval time.Duration) {
 // survey updates the spare hosts and the reasons, and returns the host to give up now, or nil. A host is returned only
 // by a round that has just simulated its drain.
 func (r *round) survey(p planner) *berthv1.Node {
+	if r.now.Before(r.nextSurvey) {
+		return nil
+	}
 	r.reasons = map[string]string{}
 	short := r.shortOfMemory()
 	free, interval := map[string]*berthv1.Node{}, surveyInterval
@@ -65,7 +68,7 @@ func (r *round) survey(p planner) *berthv1.Node {
 	}
 	r.spare = slices.DeleteFunc(r.spare, func(s spareHost) bool { return free[s.id] == nil })
 	defer r.describeSpare()
-	if len(p.coming) > 0 || r.leaving() != nil || r.now.Before(r.nextSurvey) {
+	if len(p.coming) > 0 || r.leaving() != nil {
 		return nil
 	}
 	start := time.Now()

@@ -52,22 +52,17 @@ func (w *world) announcements(e *external, spec *berthv1.BGP) (announced, routed
 
 // uplinked returns the routers whose gateway is an external network, oldest first.
 func (s *space) uplinked(e *external) (routers []*router) {
-	routers = slices.DeleteFunc(s.allRouters(), func(r *router) bool { return r.gateway != e })
-	slices.SortStableFunc(routers, func(a, b *router) int {
-		return cmp.Compare(a.resource.GetCreateRevision(), b.resource.GetCreateRevision())
-	})
-	return routers
-}
-
-// allRouters returns the declared routers, and those of networks that have their own.
-func (s *space) allRouters() []*router {
 	all := sortedValues(s.routers)
 	for _, n := range sortedValues(s.networks) {
 		if n.router != nil && n.router.owner == n.owner {
 			all = append(all, n.router)
 		}
 	}
-	return all
+	routers = slices.DeleteFunc(all, func(r *router) bool { return r.gateway != e })
+	slices.SortStableFunc(routers, func(a, b *router) int {
+		return cmp.Compare(a.resource.GetCreateRevision(), b.resource.GetCreateRevision())
+	})
+	return routers
 }
 
 // delegated returns the subnets of a router that may be announced. A tenant can change its subnets, so

@@ -98,14 +98,19 @@ func (w *world) gatewaysOf(r *router, physical ...string) (chosen []*berthv1.Nod
 // GatewayNodes returns the IDs of the nodes that are the active or a standby gateway of a router.
 func GatewayNodes(view *state.View) map[string]bool {
 	w, ids := newWorld(view), map[string]bool{}
-	for ns := range view.Namespaces() {
-		for _, r := range w.space(ns.GetName()).allRouters() {
-			if r.gateway == nil {
-				continue
-			}
-			for _, node := range w.gatewaysOf(r, r.physicalNetworks()...) {
-				ids[node.GetId()] = true
-			}
+	add := func(r *router, physical ...string) {
+		for _, node := range w.gatewaysOf(r, physical...) {
+			ids[node.GetId()] = true
+		}
+	}
+	for _, g := range w.gatewayGroups() {
+		for _, r := range g.routers {
+			add(r, g.physical...)
+		}
+	}
+	for res := range view.Resources(kindExternal, "") {
+		if e := w.external(res.GetName()); e != nil && slices.ContainsFunc(e.subnets, func(s tenantnet.Subnet) bool { return s.Via.IsValid() }) {
+			add(&router{owner: ownerOf(res), resource: res}, e.spec.GetPhysical().GetName()) // see nextHops
 		}
 	}
 	return ids
