@@ -178,6 +178,16 @@ func (c *Check) placeSystemJobs(ctx context.Context, nodes map[string]bool) (*si
 	return c.place(ctx, s)
 }
 
+// gangSize returns the number of a job's instances that belong to a gang, and so cannot be tried in part.
+func gangSize(spec *berthv1.Job) (n int) {
+	for _, g := range spec.GetGroups() {
+		if spec.IsGang(g) {
+			n += scheduler.GroupSize(spec, g)
+		}
+	}
+	return n
+}
+
 // placeWaiting places what the reconciler asks for in the jobs with a pending or blocked evaluation,
 // by priority and then by arrival.
 func (c *Check) placeWaiting(ctx context.Context, h *Hypothesis) (*simulator.Outcome, error) {
@@ -186,6 +196,9 @@ func (c *Check) placeWaiting(ctx context.Context, h *Hypothesis) (*simulator.Out
 	}
 	r, s, left := c.rules, &submission{}, maxQueuedInstances
 	for _, spec := range c.waitingJobs() {
+		if gangSize(spec) > maxQueuedInstances {
+			continue
+		}
 		present := r.state.instances(spec)
 		var asks []reconcile.Ask
 		for _, ask := range reconcile.Reconcile(input(r.state.View, r.fleet, r.jobOf(spec), spec, r.now)).Asks {

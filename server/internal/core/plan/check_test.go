@@ -184,3 +184,10 @@ func TestCheckMeasuresTheMargin(t *testing.T) {
 		}
 	})
 }
+
+func TestCheckSkipsAHugeWaitingGang(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.startOn("n1", newJob("huge", maxQueuedInstances+1, 3000, asGang), newJob("waits", 1, 5000))
+		c.wantOutcome("waits:no_match")(c.newCheck().Apply(t.Context(), Hypothesis{Waiting: true}))
+	})
+}
