@@ -92,7 +92,11 @@ func newSimulation(cfg Config, visit func(Start) bool) *simulation {
 
 // submit adds a job to the queue now, or at its time.
 func (s *simulation) submit(e *entry) {
-	s.at(e.Submit, func() { s.enqueue(e, e.takeUnsubmitted()) })
+	s.at(e.Submit, func() {
+		if s.enqueue(e, e.takeUnsubmitted()); e.Restarts {
+			s.restart(e, e.waiting)
+		}
+	})
 }
 
 func (s *simulation) reportSubmission(e *entry) {

@@ -98,6 +98,8 @@ type Job struct {
 	Endless bool
 	// Fixed is set if new allocations cannot be preempted.
 	Fixed bool
+	// Restarts is set if the instances replace those of a node that goes down at Submit. They get the free capacity first.
+	Restarts bool
 	// LostAfter is how long an allocation waits for a node that a change has marked down.
 	LostAfter time.Duration
 

@@ -25,7 +25,7 @@ func (s *simulation) apply(c Change) {
 	}
 	for _, n := range c.Deleted.GetNodes() {
 		s.vacate(n.GetId(), func(*allocation) bool { return true })
-		delete(s.outages, n.GetId())
+		s.endOutage(n.GetId())
 		s.fleet.RemoveNode(n.GetId())
 	}
 	for _, n := range c.Put.GetNodes() {
@@ -45,6 +45,8 @@ func (s *simulation) apply(c Change) {
 	s.reserve() // it also discards the cached tests
 }
 
+func movable(a *allocation) bool { return len(a.entry.asks) > 0 && a.entry.asks[0].Nodes == nil }
+
 // putNode adds or updates a node, and interrupts the allocations that cannot stay on it.
 func (s *simulation) putNode(n *berthv1.Node) {
 	if rebuilt, _ := s.fleet.UpsertNode(n); rebuilt { // a node with an invalid inventory accepts nothing
@@ -56,7 +58,6 @@ func (s *simulation) putNode(n *berthv1.Node) {
 			}
 		})
 	}
-	movable := func(a *allocation) bool { return len(a.entry.asks) > 0 && a.entry.asks[0].Nodes == nil }
 	switch drain := n.GetDrain(); {
 	case n.GetStatus() == berthv1.Node_down:
 		s.markDown(n)
@@ -66,8 +67,13 @@ func (s *simulation) putNode(n *berthv1.Node) {
 	case drain != nil: // batch jobs may finish
 		s.vacate(n.GetId(), func(a *allocation) bool { return a.Endless && movable(a) })
 	}
-	if o := s.outages[n.GetId()]; o != nil {
-		delete(s.outages, n.GetId())
+	s.endOutage(n.GetId())
+}
+
+func (s *simulation) endOutage(nodeID string) {
+	if o := s.outages[nodeID]; o != nil {
+		delete(s.outages, nodeID)
+		s.afterEvents(func() { s.releaseEarmarks(o, true) })
 		for _, a := range o.unreported {
 			s.exit(a)
 		}
@@ -76,7 +82,8 @@ func (s *simulation) putNode(n *berthv1.Node) {
 
 // outage is a period in which a node is silent.
 type outage struct {
-	down bool
+	down     bool
+	earmarks []earmark
 	// unreported lists the allocations that have exited meanwhile. They run again unless the node returns in time.
 	unreported []*allocation
 }
@@ -99,6 +106,7 @@ func (s *simulation) markDown(n *berthv1.Node) {
 	if o.down = true; n.GetStatusTime() != nil {
 		since = n.GetStatusTime().AsTime()
 	}
+	s.afterEvents(func() { s.earmarkRestarts(nodeID, o) }) // services come first
 	for _, h := range s.byNode[nodeID] {
 		waits[s.byID[h.Alloc.GetId()].entry.LostAfter] = true
 	}
@@ -106,6 +114,7 @@ func (s *simulation) markDown(n *berthv1.Node) {
 		s.at(since.Add(wait), func() {
 			if s.outages[nodeID] == o {
 				s.vacate(nodeID, func(a *allocation) bool { return a.entry.LostAfter == wait })
+				s.afterEvents(func() { s.releaseEarmarks(o, false) })
 			}
 		})
 	}

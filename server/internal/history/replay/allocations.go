@@ -76,7 +76,9 @@ func (w *workload) unitFor(r *run, key slot, start int64) *unit {
 		return u
 	case u.running > 0: // a service's replacement, which is needed as soon as the old instance's node is down
 		if down, ok := w.downSince[u.allocs[len(u.allocs)-1].node]; ok {
-			return w.addUnit(r, key, min(max(down, u.submit), start))
+			next := w.addUnit(r, key, min(max(down, u.submit), start))
+			next.restarts = true
+			return next
 		}
 	case !u.finished || !endless(r.spec): // a replacement, or the retry of a failed batch job
 		ready := u.end
