@@ -16,13 +16,14 @@ import (
 	"github.com/berthd/berth/command/vm"
 	"github.com/berthd/berth/command/workload/job"
 	"github.com/berthd/berth/command/workload/queue"
+	"github.com/berthd/berth/command/workload/timeshare"
 )
 
 func TestNounsNameCommands(t *testing.T) {
 	a := &cli.App{}
 	root := a.Group("berth", "", "", packs.Commands(a), job.Commands(a), job.SidecarCommands(a), metal.Commands(a), node.Commands(a),
 		security.NamespaceCommands(a), security.VarCommands(a), network.Commands(a), peer.Commands(a), access.PolicyCommands(a),
-		queue.ReservationCommands(a), vm.Commands(a), storage.VolumeCommands(a))
+		queue.ReservationCommands(a), vm.Commands(a), storage.VolumeCommands(a), timeshare.Commands(a))
 	for kind, n := range nouns {
 		for _, line := range []string{n.status, n.delete} {
 			if line == "" {

@@ -89,6 +89,7 @@ var callRules = map[string]callRule{
 	"PackService/InspectPack":   {harmless: "reads only its request"},
 	"PackService/RunPackAction": {harmless: "acts only through other calls"},
 
+	"HistoryService/ReplayHistory":    {harmless: "changes nothing"},
 	"PoolPowerService/WakeNode":       {harmless: "only powers on a host"},
 	"IncidentService/CloseIncident":   {harmless: "only cancels a drain"},
 	"NodeService/ClearNodeConditions": {harmless: "affects only new placements"},

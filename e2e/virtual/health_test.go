@@ -228,7 +228,7 @@ var healthFaults = [][]healthFault{{
 		return s.start
 	}},
 }, {
-	{"node_pool//default/memory", func(l *healthLab) func() {
+	{"node_pool//default/memory node_pool//default/failover", func(l *healthLab) func() {
 		l.register(withMemory(service("big", 3), 7400))
 		return func() { l.stop("big") }
 	}},

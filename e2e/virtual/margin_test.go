@@ -101,6 +101,7 @@ func TestARehearsalAddsUpItsJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 2)
 		defer c.close()
+		time.Sleep(time.Minute) // the nodes register
 		stream, err := berthv1.NewResourceServiceClient(c.user["s1"]).Rehearse(t.Context())
 		for i := 0; i < 3 && err == nil; i++ {
 			request, _ := proto.Marshal(&berthv1.PlanJobRequest{Job: halfHost(fmt.Sprint("web", i), 1)})

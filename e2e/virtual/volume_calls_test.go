@@ -98,8 +98,8 @@ var volumeRules = map[string]volumeRule{
 
 	"UserService": noVolumes,
 	"AuthService": noVolumes, "ClusterService": noVolumes, "DeploymentService": noVolumes, "DeviceService": noVolumes, "ImageService": noVolumes,
-	"PoolPowerService": noVolumes,
-	"IncidentService":  noVolumes, "SlurmService": noVolumes, "KeyringService": noVolumes, "MachineService": noVolumes, "MeshService": noVolumes, "OperatorService": noVolumes,
+	"PoolPowerService": noVolumes, "HistoryService": noVolumes,
+	"IncidentService": noVolumes, "SlurmService": noVolumes, "KeyringService": noVolumes, "MachineService": noVolumes, "MeshService": noVolumes, "OperatorService": noVolumes,
 	"PackService": noVolumes, "PeeringService": noVolumes, "ProjectService": noVolumes, "RegistryService": noVolumes, "ReservationService": noVolumes, "ResourceService": noVolumes,
 	"CatalogueService": noVolumes, "CapacityService": noVolumes,
 	"SchedulerService": noVolumes, "StatusService": noVolumes, "VariableService": noVolumes,
