@@ -20,7 +20,7 @@ func read(ctx context.Context, j *journal.Journal, p period) (*workload, error) 
 		return nil, err
 	}
 	if len(baselines) == 0 {
-		return nil, problem.New(problem.Unavailable, "", "this server has recorded nothing since it started").WithRemedy("try again after the next change to the cluster")
+		return nil, problem.New(problem.NotFound, "", "this server has no history to replay yet").WithRemedy("try again after the next change to the cluster")
 	}
 	from, err := olderStart(j, baselines[0], p.since)
 	if err != nil {
