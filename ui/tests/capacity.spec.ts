@@ -33,7 +33,7 @@ test("the capacity follows the work, and a plan and a drain warn of the lost mar
 
   await link(details, "n1").first().click();
   await button(page, "Drain").click();
-  await expect(page.getByRole("dialog")).toContainText("it fits on no other node");
+  await expect(page.getByRole("dialog")).toContainText("enough free capacity (too little free CPU)");
   await shot(page, "capacity-drain");
   await button(page, "Cancel").click();
   await link(page, "If it fails").click();

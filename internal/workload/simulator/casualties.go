@@ -59,13 +59,21 @@ func (r *recovery) giveUp(q *Request) {
 	}
 }
 
-// mainObstacle returns the check that rejects the most nodes, or "". It ignores the nodes that are
-// down or draining, and checks that name other jobs.
-func mainObstacle(e *berthv1.Explanation) string {
+// mainObstacle returns the check that the closest node fails, or else the one that rejects the most nodes, or "".
+// It ignores the nodes that are down, draining or in another pool, and checks that name other jobs.
+func mainObstacle(e *berthv1.Explanation) (obstacle string) {
+	var lacking []*berthv1.Shortfall
+	if nearest := e.GetNearest(); len(nearest) > 0 {
+		lacking = nearest[0].GetShortfalls()
+	}
 	for _, f := range e.GetFailed() {
-		if f.GetCheck() != "status" && f.GetCheck() != "eligibility" && f.GetDetailMention() == nil {
+		if slices.Contains([]string{"status", "eligibility", "pool"}, f.GetCheck()) || f.GetDetailMention() != nil {
+			continue
+		}
+		if slices.ContainsFunc(lacking, func(s *berthv1.Shortfall) bool { return s.GetResource() == f.GetCheck() }) {
 			return f.GetDetail()
 		}
+		obstacle = cmp.Or(obstacle, f.GetDetail())
 	}
-	return ""
+	return obstacle
 }
