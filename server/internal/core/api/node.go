@@ -76,7 +76,8 @@ func (s nodeService) SetNodeEligibility(ctx context.Context, q *berthv1.SetNodeE
 	if err != nil {
 		return nil, err
 	}
-	if node.GetEligibility() == q.GetEligibility() {
+	// A sleeping host is ineligible only until its pool wakes it, so the operator's choice must be recorded.
+	if node.GetEligibility() == q.GetEligibility() && node.GetHold().GetPower() == nil {
 		return &berthv1.SetNodeEligibilityResponse{}, nil
 	}
 	_, err = s.a.backend.Propose(ctx, func(e *berthv1.LogEntry) {
