@@ -19,6 +19,10 @@ import (
 // setUpHost creates the VM's host resources. It records each change before making it.
 func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, group *cgroup.Group) error {
 	dir := stateDir(t.Dirs.State)
+	r.Unmergeable = true
+	if err := dir.endHold(); err != nil { // it applied to the memory of an earlier QEMU
+		return err
+	}
 	taps := network.Taps(t, c, r.Machine)
 	for _, tap := range taps {
 		r.Taps = append(r.Taps, tap.Links()...)

@@ -105,10 +105,6 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	}
 	defer host.Hold()()
 	group := host.TaskGroup(t.ID, t.BestEffort != nil)
-	r.Unmergeable = true
-	if err := dir.endHold(); err != nil { // it applied to the memory of an earlier QEMU
-		return nil, err
-	}
 	if err := d.setUpHost(t, c, r, group); err != nil {
 		return nil, err
 	}

@@ -26,7 +26,7 @@ const (
 	Network   = "network"
 )
 
-// FileServerAttribute, followed by a storage pool's name, is the node attribute with the address of the NFS or SMB
+// FileServerAttribute precedes a storage pool's name in the node attribute with the address of the NFS or SMB
 // server from which the node has mounted that pool.
 const FileServerAttribute = "file_server."
 

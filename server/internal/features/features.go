@@ -118,34 +118,39 @@ func New(h *feature.Host, c Config) *Set {
 		s.History.PastUseFeature(c.SetPastUse),
 		machines.Feature(), hostPower.Feature(),
 		packs.Feature(h, packs.Config{OpenImage: s.Image.OpenStored, CheckSource: s.Image.CheckPackSource, CheckBackupTarget: checkBackupTarget}),
-		vm.Feature(h, vm.Config{
-			ChangeVolume: func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error {
-				_, err := s.Storage.Volumes.Update(ctx, v, volumes.Change{Spec: spec, Previous: v.GetSpec(), DryRun: dryRun, Migrate: h.Core.Migrate})
-				return err
-			},
-			RecycleVolume: func(ctx context.Context, v *berthv1.Volume, force bool) error {
-				_, err := s.Storage.Volumes.Delete(ctx, v, false, force)
-				return err
-			},
-			PurgeVolume: func(ctx context.Context, v *berthv1.Volume) error {
-				_, err := s.Storage.Volumes.Delete(ctx, v, true, false)
-				return err
-			},
-			AwaitPool:         s.Storage.Volumes.AwaitPool,
-			DirectUpload:      s.Storage.Volumes.DirectUpload,
-			RelayUpload:       s.Storage.Volumes.RelayUpload,
-			CreationError:     s.Storage.Volumes.CreationError,
-			Snapshot:          s.Storage.SnapshotForClone,
-			FindBackup:        s.Backup.Find,
-			RestoreProgress:   s.Storage.Volumes.WithProgress,
-			AbandonRestores:   s.Storage.Volumes.AbandonRestores,
-			RestoreSpec:       s.Backup.DiskSpec,
-			CheckBackupTarget: checkBackupTarget,
-			LastBackup:        s.Backup.Newest,
-		}),
+		vm.Feature(h, s.vmConfig(h, checkBackupTarget)),
 	}
 	s.All = append(s.All, health.Feature(h, s.All, c.Health))
 	return s
+}
+
+// vmConfig connects VMs to their volumes and backups.
+func (s *Set) vmConfig(h *feature.Host, checkBackupTarget func(namespace, name string) error) vm.Config {
+	return vm.Config{
+		ChangeVolume: func(ctx context.Context, v *berthv1.Volume, spec *berthv1.VolumeSpec, dryRun bool) error {
+			_, err := s.Storage.Volumes.Update(ctx, v, volumes.Change{Spec: spec, Previous: v.GetSpec(), DryRun: dryRun, Migrate: h.Core.Migrate})
+			return err
+		},
+		RecycleVolume: func(ctx context.Context, v *berthv1.Volume, force bool) error {
+			_, err := s.Storage.Volumes.Delete(ctx, v, false, force)
+			return err
+		},
+		PurgeVolume: func(ctx context.Context, v *berthv1.Volume) error {
+			_, err := s.Storage.Volumes.Delete(ctx, v, true, false)
+			return err
+		},
+		AwaitPool:         s.Storage.Volumes.AwaitPool,
+		DirectUpload:      s.Storage.Volumes.DirectUpload,
+		RelayUpload:       s.Storage.Volumes.RelayUpload,
+		CreationError:     s.Storage.Volumes.CreationError,
+		Snapshot:          s.Storage.SnapshotForClone,
+		FindBackup:        s.Backup.Find,
+		RestoreProgress:   s.Storage.Volumes.WithProgress,
+		AbandonRestores:   s.Storage.Volumes.AbandonRestores,
+		RestoreSpec:       s.Backup.DiskSpec,
+		CheckBackupTarget: checkBackupTarget,
+		LastBackup:        s.Backup.Newest,
+	}
 }
 
 // newReplication connects replication to the link between peers.

@@ -80,9 +80,10 @@ func TestMoveTriesNodesWithSpareMemory(t *testing.T) {
 	store.Update(1, start, func(tx *state.Tx) {
 		for id := range spare {
 			n := &berthv1.Node{Id: id, Name: id, Status: berthv1.Node_ready}
-			if id == "other-pool" {
+			switch id {
+			case "other-pool":
 				n.Pool = "other"
-			} else if id == "short" {
+			case "short":
 				n.SetConditions([]*berthv1.NodeCondition{{Type: berthv1.ConditionMemoryShortage, StopsPlacement: true}})
 			}
 			tx.PutNode(n)
