@@ -14,12 +14,20 @@ func overcommitsMemory(view *state.View, pool string) bool {
 	return fleetkind.MemoryRatio(view.Resource, pool) > 1
 }
 
-// balloon gives a new VM a balloon if its pool overcommits memory. Later, only the spec changes that, because it needs a restart.
+// newVMHasBalloon follows the spec, which may be nil. By default, a VM has a balloon if its pool overcommits memory.
+func newVMHasBalloon(view *state.View, spec *berthv1.VM) bool {
+	if spec != nil && spec.Balloon != nil {
+		return spec.GetBalloon()
+	}
+	return overcommitsMemory(view, spec.GetNodePool())
+}
+
+// balloon decides on a new VM's balloon. Later, only the spec changes that, because it needs a restart.
 func (x resolver) balloon() error {
 	if x.spec.Balloon != nil {
 		x.resolved.Balloon = x.spec.GetBalloon()
 	} else if x.isNew() {
-		x.resolved.Balloon = x.resolved.GetBalloon() || overcommitsMemory(x.View, x.spec.GetNodePool())
+		x.resolved.Balloon = x.resolved.GetBalloon() || newVMHasBalloon(x.View, x.spec)
 	}
 	return nil
 }

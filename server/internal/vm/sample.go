@@ -32,6 +32,7 @@ func Sample(view *state.View, namespace string, spec *berthv1.VM) (*feature.Samp
 	if len(spec.GetNetworks())+len(spec.GetNats()) == 0 {
 		d.resolved.DefaultNetwork, d.resolved.DefaultSecurityGroups = defaultNetwork(view, namespace)
 	}
+	d.resolved.Balloon = newVMHasBalloon(view, spec)
 	sample := &feature.Sample{Job: d.job(), Size: d.describeSize(name)}
 	config := configOf(sample.Job)
 	config.Disks = nil // their volumes do not exist

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	"github.com/berthd/berth/internal/storage/storagekind"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -36,5 +37,17 @@ func TestSample(t *testing.T) {
 	}
 	if _, err := Sample(store.View(), "shop", disk("missing")); !problem.Is(err, problem.NotFound) {
 		t.Errorf("a missing pool: %v", err)
+	}
+}
+
+func TestSampleHasTheBalloonOfANewVM(t *testing.T) {
+	store := state.New()
+	store.Update(1, time.Now(), func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{Kind: fleetkind.NodePool.Name, Name: "default", Spec: resource.Encode(&berthv1.NodePoolPolicy{VmMemoryRatio: 2})})
+	})
+	for spec, want := range map[*berthv1.VM]bool{nil: true, {Balloon: new(false)}: false, {NodePool: "other"}: false} {
+		if s, err := Sample(store.View(), "shop", spec); err != nil || configOf(s.Job).GetBalloon() != want {
+			t.Errorf("%v: want a balloon: %t, got %+v, %v", spec, want, s, err)
+		}
 	}
 }
