@@ -483,7 +483,7 @@ type TimeShareStatus struct {
 	JobIds map[string]uint64 `protobuf:"bytes,7,rep,name=job_ids,json=jobIds,proto3" json:"job_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The generation of the spec that job_ids belongs to.
 	Generation uint64 `protobuf:"varint,8,opt,name=generation,proto3" json:"generation,omitempty"`
-	// A side has waited too long for its turn, or for its instances to enter service.
+	// A side that is due has no ready instance, or ready instances of the active side are still on standby.
 	Stuck         bool `protobuf:"varint,9,opt,name=stuck,proto3" json:"stuck,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
