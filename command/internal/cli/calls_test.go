@@ -84,6 +84,7 @@ func TestEveryReplysWarningsAreShown(t *testing.T) {
 	shownBy := map[protoreflect.Name]string{ // the reads
 		"GetCephStatus": "storage status", "GetMachineSensors": "machine sensors", "ListStoredBackups": "backup list",
 		"PlanJob": "job plan", "ValidateJob": "job validate", "ExportAlloc": "none: an export creates no VM",
+		"PlanDrain": "node drain",
 		"GetHealth": "health, which lists the same faults as problems",
 	}
 	checked := 0
