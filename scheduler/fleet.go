@@ -33,6 +33,7 @@ type Fleet struct {
 	// reserved maps node IDs to their active reservations.
 	reserved map[string]*berthv1.Reservation
 	quotas   Ledger
+	level    uint32
 	// holds maps a slot to the holds on that node.
 	holds map[int32][]*nodeHold
 	// claims lists the installed holds of HoldWays.
@@ -96,7 +97,7 @@ func NewFleet() *Fleet {
 	return &Fleet{
 		slots: map[string]int32{}, groups: map[GroupKey]*instances{}, placementGroups: map[GroupKey][]GroupKey{}, changes: 1,
 		views: map[string]*staticView{}, columns: map[string]*column{}, domains: map[string]*domains{}, usageLog: index.NewLog(), gpuLog: index.NewLog(),
-		rated: map[string]*ratedIndex{}, holds: map[int32][]*nodeHold{},
+		rated: map[string]*ratedIndex{}, holds: map[int32][]*nodeHold{}, level: berthv1.FeatureLevel(),
 	}
 }
 
@@ -117,6 +118,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 	}
 	old := &f.nodes[slot]
 	defer f.logStaticChange(slot)
+	f.quotas.SetExempt(n.GetId(), !n.ChargesQuota(f.level))
 	if exists && sameHardware(old.node, n) {
 		old.node = n
 		old.usage.SetOffer(OfferOf(n))
@@ -179,6 +181,7 @@ func (f *Fleet) RemoveNode(id string) {
 	f.unindex(slot)
 	f.dropHolds(slot)
 	f.quotas.DropNode(id)
+	f.quotas.SetExempt(id, false)
 	f.nodes[slot], f.hashes[slot] = fleetNode{}, 0
 	f.gpus.Set(slot, false)
 	f.freeSlots = append(f.freeSlots, slot)

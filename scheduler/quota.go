@@ -13,11 +13,13 @@ import (
 )
 
 // Ledger counts the usage of namespaces with a quota: the grants that their allocations hold on
-// existing nodes. Namespaces without a quota are not tracked. The fleet keeps a Ledger so that its
+// existing nodes that are not exempt. Namespaces without a quota are not tracked. The fleet keeps a Ledger so that its
 // placements respect quotas. The FSM keeps another to enforce quotas on all other placements. A
 // Ledger is not safe for concurrent use.
 type Ledger struct {
 	accounts map[string]*account
+	// exempt holds the nodes whose usage is tracked, but omitted from the totals.
+	exempt map[string]bool
 }
 
 // Open sets a namespace's quota. If the namespace was not counted before, Open reads the node and
@@ -98,8 +100,9 @@ func (l *Ledger) HoldUse(namespace, node string, use *Use) {
 		nodeUse = &Use{}
 		acc.nodes[node] = nodeUse
 	}
-	nodeUse.Add(*use)
-	acc.used.Add(*use)
+	if nodeUse.Add(*use); !l.exempt[node] {
+		acc.used.Add(*use)
+	}
 }
 
 func (l *Ledger) release(namespace, node string, use *Use) {
@@ -108,7 +111,9 @@ func (l *Ledger) release(namespace, node string, use *Use) {
 	if nodeUse == nil {
 		return // DropNode has already subtracted it
 	}
-	acc.used.sub(use)
+	if !l.exempt[node] {
+		acc.used.sub(use)
+	}
 	if nodeUse.sub(use); nodeUse.Allocs == 0 {
 		delete(acc.nodes, node)
 	}
@@ -117,9 +122,31 @@ func (l *Ledger) release(namespace, node string, use *Use) {
 // DropNode subtracts all usage on a node.
 func (l *Ledger) DropNode(node string) {
 	for _, acc := range l.accounts {
-		if nodeUse := acc.nodes[node]; nodeUse != nil {
+		if nodeUse := acc.nodes[node]; nodeUse != nil && !l.exempt[node] {
 			acc.used.sub(nodeUse)
-			delete(acc.nodes, node)
+		}
+		delete(acc.nodes, node)
+	}
+}
+
+// SetExempt sets whether the usage on a node is omitted from the totals. See Node.ChargesQuota.
+func (l *Ledger) SetExempt(node string, exempt bool) {
+	if l.exempt[node] == exempt {
+		return
+	}
+	if l.exempt == nil {
+		l.exempt = map[string]bool{}
+	}
+	if l.exempt[node] = true; !exempt {
+		delete(l.exempt, node)
+	}
+	for _, acc := range l.accounts {
+		switch nodeUse := acc.nodes[node]; {
+		case nodeUse == nil:
+		case exempt:
+			acc.used.sub(nodeUse)
+		default:
+			acc.used.Add(*nodeUse)
 		}
 	}
 }
@@ -151,6 +178,17 @@ func (f *Fleet) SetQuota(namespace string, quota *berthv1.Quota, allocs iter.Seq
 			}
 		}
 	})
+}
+
+// SetFeatureLevel sets the cluster's feature level, which decides whose grants count against quotas. The default is the latest.
+func (f *Fleet) SetFeatureLevel(level uint32) {
+	if level == f.level {
+		return
+	}
+	f.level = level
+	for id, slot := range f.slots {
+		f.quotas.SetExempt(id, !f.nodes[slot].node.ChargesQuota(level))
+	}
 }
 
 // SetBorrowing sets whether a namespace may borrow idle quota. Call it after SetQuota.

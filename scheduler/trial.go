@@ -131,7 +131,7 @@ func (t *Trial) indexHolders() {
 				t.gangs[h.Gang] = append(t.gangs[h.Gang], h)
 				t.protected[h.Gang] = t.protected[h.Gang] || h.Fixed || h.Bounded
 			}
-			if namespace := h.Alloc.GetNamespace(); t.f.quotas.Limited(namespace) {
+			if namespace := h.Alloc.GetNamespace(); t.f.quotas.Limited(namespace) && n.node.ChargesQuota(t.f.level) {
 				t.namespaces[namespace] = append(t.namespaces[namespace], h)
 			}
 		}

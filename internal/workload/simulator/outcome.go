@@ -87,7 +87,7 @@ const (
 	NoCapacity Cause = iota + 1
 	// NoMatch means that no node could run the instance, even without the work of other jobs.
 	NoMatch
-	// OverQuota means that the namespace's quota is used up. A lost allocation counts until its node is removed.
+	// OverQuota means that the namespace's quota is used up. For a lost instance, it has been lowered or was borrowed.
 	OverQuota
 	// Preempted means that the instance is preempted, and then fits nowhere.
 	Preempted

@@ -143,7 +143,7 @@ func (r *recovery) preempt(q *Request) bool {
 		ways = trial.Preempt(asks[0], q.Priority)
 	}
 	trial.Undo()
-	// An allocation on a silent node does not exit, so it frees no quota.
+	// An allocation on a silent node does not exit, so it frees nothing.
 	neverExits := func(h scheduler.Holder) bool { return r.silent(h.Alloc.GetNodeId()) && (h.Gang == "" || h.Ending) }
 	if i := slices.IndexFunc(ways, func(w scheduler.Way) bool { return slices.ContainsFunc(slices.Concat(w.Victims, w.Ending), neverExits) }); i >= 0 {
 		if ways = ways[:i]; q.Gang != "" {

@@ -43,7 +43,7 @@ func (a *Service) checkOperable(vm *volumerules.VM) error {
 	switch node := a.Store.View().Node(vm.Alloc.GetNodeId()); {
 	case !vm.Alloc.Wanted() || vm.Alloc.Terminal():
 		return problem.New(problem.Conflict, "alloc_id", "allocation %s has been stopped", vm.Alloc.Name()).WithRemedy("use the VM's current allocation")
-	case volumerules.Silent(node):
+	case node.Silent():
 		return problem.New(problem.Unavailable, "alloc_id", "the VM's node %s is not responding", vm.Alloc.GetNodeName()).WithRemedy("try again when the node is ready")
 	}
 	return nil

@@ -194,7 +194,7 @@ func taskOf(a *berthv1.Alloc, name string) *berthv1.TaskState {
 
 // stateOf returns a VM's state and its reason. a and t may be nil.
 func (x *reader) stateOf(job *berthv1.Job, a *berthv1.Alloc, t *berthv1.TaskState, migrating bool) (state, reason string) {
-	switch silent := volumerules.Silent(x.view.Node(a.GetNodeId())); {
+	switch silent := x.view.Node(a.GetNodeId()).Silent(); {
 	case replacedWhileOff(job, a) && !silent && !t.GetFailed():
 		return berthv1.VMStopped, ""
 	case a != nil && !a.Terminal():

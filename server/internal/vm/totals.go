@@ -122,7 +122,7 @@ func (t *totals) useOf(view *state.View, name string) (sum scheduler.Use, unplac
 	job, r := view.Job(t.namespace, name), view.Resource(vmkind.VM.Ref(t.namespace, name))
 	var held scheduler.Use
 	for row := range view.AllocRowsByJob(t.namespace, name) {
-		if job != nil && row.HoldsGrant() && view.Node(row.NodeID()) != nil {
+		if job != nil && !row.Terminal() && view.Node(row.NodeID()) != nil { // a lost one must not count beside its replacement
 			held.Add(scheduler.UseOf(row.Assignment()))
 		}
 	}

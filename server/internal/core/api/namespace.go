@@ -60,7 +60,7 @@ func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetN
 			return nil, problem.From(context.Cause(ctx))
 		}
 		for a := range view.AllocRowsByJob(ns.GetName(), job.GetName()) {
-			if a.HoldsGrant() && view.Node(a.NodeID()) != nil {
+			if a.HoldsGrant() && view.Node(a.NodeID()).ChargesQuota(view.FeatureLevel()) {
 				used.Add(scheduler.UseOf(a.Assignment()))
 			}
 		}

@@ -291,6 +291,9 @@ func (a *applier) raiseFeatureLevel(f *berthv1.FeatureLevelRaised) {
 	a.SetFeatureLevel(f.GetLevel())
 	a.adoptVolumes()
 	a.adoptGPUs()
+	for node := range a.Nodes("") {
+		a.grants.followStatus(node, a.FeatureLevel())
+	}
 }
 
 // applySecurity applies the entries for credentials, keys, variables, images, machines and resources.

@@ -30,6 +30,7 @@ func (g *grants) rebuild(view *state.View) {
 			g.nodes[node.GetId()] = g.usages.NewUsage(hardware)
 			g.setOffer(node)
 		}
+		g.followStatus(node, view.FeatureLevel())
 	}
 	var usages []*topology.Usage // by node number
 	var last state.AllocRow      // the row whose grant is in scratch
@@ -84,6 +85,7 @@ func (g *grants) setOffer(node *berthv1.Node) {
 func (g *grants) deleteNode(nodeID string) {
 	delete(g.nodes, nodeID)
 	g.quotas.DropNode(nodeID)
+	g.quotas.SetExempt(nodeID, false)
 }
 
 // usage returns a node's usage, or an error if it is unknown.

@@ -40,6 +40,7 @@ func (a *applier) changeHold(cmd *berthv1.NodesChanged) error {
 		a.settleSleep(n)
 		n.ModifyRevision = a.Revision()
 	}))
+	a.grants.followStatus(a.Node(stored.GetId()), a.FeatureLevel())
 	return nil
 }
 

@@ -125,7 +125,7 @@ func (a *applier) checkNamespaceEmpty(name string, except []*berthv1.Resource) e
 		}
 		refusal := problem.New(problem.Conflict, "namespace "+name, "the namespace still has volume %q in the recycle bin", volumerules.Name(v)).
 			WithRemedy("run berth recycle delete -namespace %s %s", name, v.GetState().GetId())
-		if !volumerules.IsDirectory(v) || volumerules.Silent(a.Node(v.GetNodeId())) {
+		if !volumerules.IsDirectory(v) || a.Node(v.GetNodeId()).Silent() {
 			return refusal
 		}
 		refusal.Field, recycled = storagekind.RecycledDirectoriesField, refusal

@@ -39,6 +39,7 @@ func (a *applier) registerNode(cmd *berthv1.NodeRegistered) error {
 	a.syncVolumes(node)
 	a.grants.setHardware(node.GetId(), hardware, a.AllocRowsByNode(node.GetId()))
 	a.grants.setOffer(node)
+	a.grants.followStatus(node, a.FeatureLevel())
 	return nil
 }
 
@@ -75,6 +76,7 @@ func (a *applier) changeNodes(cmd *berthv1.NodesChanged) error {
 			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), cmd.GetAddTaints(), cmd.GetRemoveTaints())
 			n.ModifyRevision = a.Revision()
 		}))
+		a.grants.followStatus(a.Node(id), a.FeatureLevel())
 	}
 	return nil
 }

@@ -31,6 +31,11 @@ func (g *grants) heldIn(view allocSource, namespace string) iter.Seq2[string, *b
 	}
 }
 
+// followStatus applies a node's status to the quotas.
+func (g *grants) followStatus(node *berthv1.Node, level uint32) {
+	g.quotas.SetExempt(node.GetId(), !node.ChargesQuota(level))
+}
+
 // checkQuota returns an error if the additional resources in use would exceed a namespace's quota.
 func (g *grants) checkQuota(namespace string, use *scheduler.Use) error {
 	if over := g.quotas.OverUse(namespace, use); over != "" {
@@ -49,8 +54,10 @@ func (f *FSM) AuditQuotas() []error {
 			continue
 		}
 		var used scheduler.Use
-		for _, a := range f.grants.heldIn(view, ns.GetName()) {
-			used.Add(scheduler.UseOf(a))
+		for node, a := range f.grants.heldIn(view, ns.GetName()) {
+			if view.Node(node).ChargesQuota(view.FeatureLevel()) {
+				used.Add(scheduler.UseOf(a))
+			}
 		}
 		if counted := f.grants.quotas.Used(ns.GetName()); !proto.Equal(counted, used.Quota()) {
 			errs = append(errs, fmt.Errorf("revision %d: namespace %s: %v is counted, %v is held", view.Revision(), ns.GetName(), counted, used.Quota()))

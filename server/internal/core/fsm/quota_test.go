@@ -62,6 +62,27 @@ func TestQuotaRefuses(t *testing.T) {
 	}
 }
 
+// Servers of df3de830 refuse the replacement, so the exemption must wait for the feature level.
+func TestQuotaOmitsSilentNodesFromLevel5(t *testing.T) {
+	s := newScripted(t)
+	s.quota(&berthv1.Quota{Allocs: 1})
+	place := func(i int, node string, fits bool) {
+		t.Helper()
+		if err := s.place(allocID(i), "j0", node, &berthv1.Assignment{DiskMib: 10}); fits && err != nil || !fits && !problem.Is(err, problem.Exhausted) {
+			t.Fatalf("allocation %d: %v; want it to fit: %t", i, err, fits)
+		}
+	}
+	place(0, "n0", true)
+	s.nodes(&berthv1.NodesChanged{NodeIds: []string{"n0"}, Status: berthv1.Node_down.Enum()})
+	s.raiseLevel(4)
+	place(1, "n1", false)
+	s.raiseLevel(5)
+	place(1, "n1", true)
+	s.quota(&berthv1.Quota{Allocs: 2})
+	s.nodes(&berthv1.NodesChanged{NodeIds: []string{"n0"}, Status: berthv1.Node_ready.Enum()})
+	place(2, "n1", false)
+}
+
 // For any proposals, placements stay within their namespace's quota, and the tracked usage equals
 // the grants held, also after a restore.
 func TestQuotaIsNeverExceeded(t *testing.T) {

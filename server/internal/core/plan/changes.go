@@ -13,7 +13,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/plan/internal/drain"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 func (l *Loop) configure(c *berthv1.SchedulerConfig) {
@@ -54,6 +53,7 @@ func (l *Loop) applyChanges(now time.Time) {
 	if seen == view.Revision() {
 		return
 	}
+	l.fleet.SetFeatureLevel(view.FeatureLevel())
 	regrant := map[string]bool{} // nodes whose hardware has changed
 	var silenced []string
 	for l.view = view; seen < view.Revision(); {
@@ -98,7 +98,7 @@ func silences(c *state.Change) bool {
 	}
 	before, _ := c.Before().(*berthv1.Node)
 	after, _ := c.Item().(*berthv1.Node)
-	return !volumerules.Silent(before) && volumerules.Silent(after)
+	return !before.Silent() && after.Silent()
 }
 
 // allocsOn yields a node's allocations, including those in flight.
@@ -216,10 +216,11 @@ func (l *Loop) applyNodeChange(before, after *berthv1.Node, now time.Time) (regr
 	}
 	l.epoch++
 	if after == nil || before.GetStatus() != after.GetStatus() || before.GetEligibility() != after.GetEligibility() {
-		// A removed node's grants stop counting, and a job that no longer fits stops holding quota.
+		// The grants of a removed or silent node stop counting, and a job that no longer fits stops holding quota.
 		for _, namespace := range l.fleet.Quotas().Namespaces() {
 			l.markQuotaFreed(namespace)
 		}
+		clear(l.quotas.permanent)
 	}
 	l.wakeClaimants(id, now)
 	l.head.noteChange(now)

@@ -83,7 +83,7 @@ func (s *DrainSurvey) Remaining(ctx context.Context, nodeID string) (left []Rema
 // Rescued returns a service's allocation on a node that is down, which waits for capacity and would restart on
 // another node if that were in service. It returns nil if there is none.
 func (s *DrainSurvey) Rescued(ctx context.Context, nodeID string) (*berthv1.Alloc, error) {
-	if !slices.ContainsFunc(slices.Collect(s.view.Nodes("")), volumerules.Silent) {
+	if !slices.ContainsFunc(slices.Collect(s.view.Nodes("")), (*berthv1.Node).Silent) {
 		return nil, nil
 	}
 	defer s.check().Mark()()
@@ -93,7 +93,7 @@ func (s *DrainSurvey) Rescued(ctx context.Context, nodeID string) (*berthv1.Allo
 	}
 	for _, r := range outcome.Restarts {
 		a := r.Previous
-		lost := a != nil && volumerules.Silent(s.view.Node(a.GetNodeId()))
+		lost := a != nil && s.view.Node(a.GetNodeId()).Silent()
 		if lost && r.Alloc.GetNodeId() == nodeID && s.view.Job(a.GetNamespace(), a.GetJob()).GetType() == berthv1.Job_service {
 			return a, nil
 		}

@@ -336,6 +336,7 @@ func specOf(j *berthv1.Job) *berthv1.Job {
 
 func fleetOf(view *state.View, now time.Time) *scheduler.Fleet {
 	fleet := scheduler.NewFleet()
+	fleet.SetFeatureLevel(view.FeatureLevel())
 	fleet.SetStrategy(view.SchedulerConfig().GetStrategy())
 	for n := range view.Nodes("") {
 		_, _ = fleet.UpsertNode(n) // a node with an invalid inventory accepts nothing

@@ -9,7 +9,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // earmark is the place of a successor that has not been proposed yet. See restart_plan.go.
@@ -115,7 +114,7 @@ func (j *job) vacantEarmark(sets []*askSet) *earmark {
 
 func (l *Loop) needsEarmark(spec *berthv1.Job, e *earmark) bool {
 	previous := l.view.Alloc(e.previous)
-	return previous != nil && previous.GetNextAlloc() == "" && (!e.lost || volumerules.Silent(l.nodes[previous.GetNodeId()])) &&
+	return previous != nil && previous.GetNextAlloc() == "" && (!e.lost || l.nodes[previous.GetNodeId()].Silent()) &&
 		spec.GetVersion() == e.next.GetJobVersion() && !spec.GetStopped() && spec.GetStatus() != berthv1.Job_dead &&
 		int(e.next.GetIndex()) < scheduler.GroupSize(spec, spec.GroupNamed(e.next.GetGroup()))
 }

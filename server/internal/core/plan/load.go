@@ -10,7 +10,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/plan/internal/drain"
 	"github.com/berthd/berth/server/internal/core/plan/internal/queue"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // load rebuilds the loop's state from a view. Proposals in flight are preserved.
@@ -32,6 +31,7 @@ func (l *Loop) load(view *state.View) {
 	l.occupancy = newOccupancy(l.currentView)
 	l.occupancy.resizing = l.resizing
 	l.fleet.SetHolders(l.occupancy.on, time.Now)
+	l.fleet.SetFeatureLevel(view.FeatureLevel())
 	l.configure(view.SchedulerConfig())
 	for n := range view.Nodes("") {
 		l.upsertNode(n)
@@ -74,7 +74,7 @@ func (l *Loop) load(view *state.View) {
 	l.resumePreemptors(evicted, now)
 	var silent []string
 	for id, n := range l.nodes {
-		if volumerules.Silent(n) {
+		if n.Silent() {
 			silent = append(silent, id)
 		}
 	}

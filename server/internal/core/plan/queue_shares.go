@@ -78,7 +78,7 @@ func (r *shareReport) shareOf(ns *berthv1.Namespace) *berthv1.NamespaceShare {
 	var used scheduler.Use
 	for spec := range r.view.Jobs(ns.GetName(), "") {
 		for a := range r.view.AllocRowsByJob(ns.GetName(), spec.GetName()) {
-			if a.HoldsGrant() && r.view.Node(a.NodeID()) != nil {
+			if a.HoldsGrant() && r.view.Node(a.NodeID()).ChargesQuota(r.view.FeatureLevel()) {
 				used.Add(scheduler.UseOf(a.Assignment()))
 			}
 		}

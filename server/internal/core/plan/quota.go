@@ -226,7 +226,7 @@ func (l *Loop) attainable(namespace string, need scheduler.Use) bool {
 				continue
 			}
 			for a := range l.view.AllocRowsByJob(namespace, spec.GetName()) {
-				if a.HoldsGrant() && a.Wanted() {
+				if a.HoldsGrant() && a.Wanted() && l.nodes[a.NodeID()].ChargesQuota(l.view.FeatureLevel()) {
 					permanent.Add(scheduler.UseOf(a.Assignment()))
 				}
 			}

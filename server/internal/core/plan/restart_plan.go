@@ -7,7 +7,6 @@ import (
 
 	"github.com/berthd/berth/internal/workload/simulator"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // The instances of a failed node are replaced at different times: a stateless service immediately, a
@@ -71,7 +70,7 @@ func (l *Loop) displacedFrom(nodes []string, now time.Time) (allocs []*berthv1.A
 		}
 	}
 	for _, node := range nodes {
-		if n := l.nodes[node]; n == nil || !volumerules.Silent(n) || now.Sub(n.GetStatusTime().AsTime()) > simulator.MaxWait {
+		if n := l.nodes[node]; n == nil || !n.Silent() || now.Sub(n.GetStatusTime().AsTime()) > simulator.MaxWait {
 			continue
 		}
 		for _, a := range slices.Clone(l.occupancy.earmarks[node]) {
@@ -103,7 +102,7 @@ func (l *Loop) adoptPlan(p *restartPlan, o *simulator.Outcome, now time.Time) {
 	}
 	for _, r := range o.Restarts {
 		j := l.jobs[jobOfAlloc(r.Alloc)]
-		e := &earmark{plan: p, previous: r.Previous.GetId(), lost: volumerules.Silent(l.nodes[r.Previous.GetNodeId()]), next: r.Alloc, due: now.Add(r.Due)}
+		e := &earmark{plan: p, previous: r.Previous.GetId(), lost: l.nodes[r.Previous.GetNodeId()].Silent(), next: r.Alloc, due: now.Add(r.Due)}
 		if spec := j.newest(); perNode(spec) || r.Shared || !l.needsEarmark(spec, e) || l.earmarkAt(r.Alloc) != nil {
 			continue
 		}

@@ -10,7 +10,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/plan/internal/reconcile"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // restarter turns allocations that lose their nodes into requests for their successors. The loop
@@ -99,7 +98,7 @@ func (r *restarter) successors(d *displaced) ([]*simulator.Request, []simulator.
 	for _, s := range reconcile.Successors(in) {
 		switch {
 		case s.Cause == simulator.PerNode:
-		case volumerules.Silent(r.state.Node(s.Previous.GetNodeId())):
+		case r.state.Node(s.Previous.GetNodeId()).Silent():
 			r.checkLostVolumes(d.spec, &s)
 		case s.Moves:
 			r.checkDrainedVolumes(d.spec, &s)

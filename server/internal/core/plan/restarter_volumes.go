@@ -56,7 +56,7 @@ func (r *restarter) tie(s *reconcile.Successor, v *berthv1.VolumeGrant) {
 // offeredElsewhere reports whether a reachable node other than an allocation's has a volume that is in no pool.
 func (r *restarter) offeredElsewhere(v *berthv1.VolumeGrant, a *berthv1.Alloc) bool {
 	for id, n := range r.state.nodes {
-		if id != a.GetNodeId() && !volumerules.Silent(n) && scheduler.VolumeRefuses(n, v) == "" {
+		if id != a.GetNodeId() && !n.Silent() && scheduler.VolumeRefuses(n, v) == "" {
 			return true
 		}
 	}

@@ -150,7 +150,7 @@ func adviceFor(cause simulator.Cause) advice {
 	case simulator.NeedsFence:
 		return advice{failure.Storage, "use a pool that can fence a writer, or give the host a BMC; otherwise it waits for berth node remove"}
 	case simulator.OverQuota:
-		return advice{failure.Policy, "raise the project's quota, in which a lost instance counts until its node is removed"}
+		return advice{failure.Policy, "raise the project's quota, which is below its use"}
 	}
 	return advice{failure.Policy, "change the job's settings if it should move"}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/fleet/capacity"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 // room spares the simulation in pools that are far from losing their margin. It divides each host's free capacity into
@@ -77,7 +76,7 @@ func (r *room) covers(view *state.View, c change) bool {
 func surveyOf(view *state.View, pool string) *survey {
 	s, empty, kinds := &survey{}, scheduler.NewFleet(), map[string]bool{}
 	for n := range view.Nodes("") {
-		if poolName(n.GetPool()) != pool || n.IsMachine() || volumerules.Silent(n) {
+		if poolName(n.GetPool()) != pool || n.IsMachine() || n.Silent() {
 			continue
 		}
 		if s.hosts++; n.GetStatus() != berthv1.Node_ready {

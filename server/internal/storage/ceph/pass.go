@@ -19,7 +19,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/fsm"
 	"github.com/berthd/berth/server/internal/core/rpc"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 const (
@@ -173,7 +172,7 @@ func (p *pass) bind() {
 
 // reinstalled reports whether a newer node has taken the name of a silent one.
 func (p *pass) reinstalled(node *berthv1.Node) bool {
-	if !volumerules.Silent(node) {
+	if !node.Silent() {
 		return false
 	}
 	for other := range p.view.NodesByName(node.GetName()) {

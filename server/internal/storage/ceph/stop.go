@@ -13,7 +13,6 @@ import (
 	"github.com/berthd/berth/internal/storage/storagekind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
-	"github.com/berthd/berth/server/internal/storage/volumerules"
 )
 
 const (
@@ -84,7 +83,7 @@ type stopQueue struct {
 // risk returns why a node's host must not stop now, or "". nodes are those of all hosts.
 func (q *stopQueue) risk(now time.Time, node *berthv1.Node, nodes []*berthv1.Node, ask func(*berthv1.Node) (*berthv1.CephStopCheck, error)) string {
 	switch check, err := ask(node); {
-	case err != nil && !volumerules.Silent(node): // a silent host may be what Ceph lacks
+	case err != nil && !node.Silent():
 		return "Ceph does not respond: " + err.Error()
 	case err != nil || check.GetIdle():
 		return ""
@@ -152,7 +151,7 @@ func willReturn(now time.Time, node *berthv1.Node) bool {
 		return true
 	}
 	// A host may stay drained permanently, so it has the flag only while it is down.
-	return node.GetDrain() != nil && !node.GetHold().GetDrained() && volumerules.Silent(node) && now.Sub(node.GetStatusTime().AsTime()) < drainWindow
+	return node.GetDrain() != nil && !node.GetHold().GetDrained() && node.Silent() && now.Sub(node.GetStatusTime().AsTime()) < drainWindow
 }
 
 // nooutHosts returns the hosts whose data stays in place while they are down, because they will return.

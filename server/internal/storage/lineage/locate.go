@@ -84,7 +84,7 @@ func (s search) found(v *berthv1.Volume, p *berthv1.Alloc) Source {
 	switch node := s.view.Node(v.GetNodeId()); {
 	case volumerules.Doomed(v):
 		return Source{Abandoned: v, EmptyReason: "its earlier disks were deleted"}
-	case s.group.Leased() || volumerules.OnlyShared(v) || v.GetNodeId() == s.alloc.GetNodeId() || !volumerules.Silent(node):
+	case s.group.Leased() || volumerules.OnlyShared(v) || v.GetNodeId() == s.alloc.GetNodeId() || !node.Silent():
 		return Source{Volume: v}
 	case v.GetStatus() == berthv1.Volume_creating:
 		return Source{Abandoned: v}
@@ -113,7 +113,7 @@ func (s search) unrecorded(p *berthv1.Alloc) Source {
 		return Source{}
 	case !versionOf(s.view, p).KeepsDisks(p.GetGroup()):
 		return Source{EmptyReason: fmt.Sprintf("allocation %s had no persistent disks", p.GetId())}
-	case volumerules.Silent(node):
+	case node.Silent():
 		return s.onSilentNode(node, p.GetNodeName())
 	case !volumerules.HasDirectories(node):
 		return Source{Err: problem.New(problem.Unavailable, "", "the disks are on node %s, whose agent is too old to move them", node.GetName()).

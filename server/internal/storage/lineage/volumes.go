@@ -112,7 +112,7 @@ func (x *Index) Settle(v *berthv1.Volume, now time.Time) *berthv1.Volume {
 	case volumerules.Deleted(v):
 	case i.GetReason() == ReasonLeftBehind:
 		volumerules.Recycle(next, now, time.Time{})
-	case v.GetNodeId() != "" && volumerules.Silent(node): // the retention starts when the data can be restored
+	case v.GetNodeId() != "" && node.Silent(): // the retention starts when the data can be restored
 	default:
 		if i.GetReason() == "" {
 			i.Reason = reasonOf(owner)
@@ -159,7 +159,7 @@ func (x *Index) followOwner(v *berthv1.Volume) {
 func DropWriters(view *state.View, v *berthv1.Volume) {
 	v.State.Writers = slices.DeleteFunc(v.State.Writers, func(w *berthv1.VolumeWriter) bool {
 		a, node := view.Alloc(w.GetAllocId()), view.Node(w.GetNodeId())
-		left := w.GetNodeId() != v.GetNodeId() && v.GetState().GetMove() == nil && volumerules.Silent(node)
+		left := w.GetNodeId() != v.GetNodeId() && v.GetState().GetMove() == nil && node.Silent()
 		return a == nil || a.Ended() || node == nil || left
 	})
 }

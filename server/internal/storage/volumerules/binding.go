@@ -165,7 +165,7 @@ func (b *Binding) follow(c *Claimant) error {
 		return nil
 	case c.Alloc.GetIncoming():
 		b.copy = &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_migration}
-	case b.spec.GetFollow() && node.GetDrain() != nil && !Silent(node) && !c.Gang:
+	case b.spec.GetFollow() && node.GetDrain() != nil && !node.Silent() && !c.Gang:
 		b.copy = &berthv1.VolumeCopy{Method: berthv1.VolumeCopy_offline}
 	default:
 		return nil
@@ -205,7 +205,7 @@ func (b *Binding) checkClaims(c *Claimant) error {
 		switch node := b.s.Node(held.Alloc.GetNodeId()); {
 		case held.Alloc.GetId() == c.Ignored || !held.excludesOn(b.Volume, Claim{c.Alloc, b.Grant.GetAccess()}):
 		case IsDirectory(b.Volume) && held.Alloc.GetNodeId() == b.NodeID: // the node's own accounting decides, and can preempt
-		case Silent(node) && b.NodeID == "":
+		case node.Silent() && b.NodeID == "":
 			if err := b.takeOver(c, held, node); err != nil {
 				return err
 			}

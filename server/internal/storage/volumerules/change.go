@@ -242,7 +242,7 @@ func checkQuota(s State, namespace string, more uint64) error {
 func strandedRemedy(s State, namespace string) string {
 	for v := range s.Volumes(namespace) {
 		switch node := s.Node(v.GetNodeId()); {
-		case v.GetNodeId() == "" || v.GetSpec() == nil || InstanceOf(v) != nil || !Silent(node) || s.VolumeLost(v):
+		case v.GetNodeId() == "" || v.GetSpec() == nil || InstanceOf(v) != nil || !node.Silent() || s.VolumeLost(v):
 		case node != nil && s.FeatureLevel() >= footprint.AccountingLevel:
 			return fmt.Sprintf("volume %s is on node %s, which is %s: if the node is lost, berth node remove %s frees its quota; otherwise ",
 				Name(v), node.GetName(), node.GetStatus(), node.GetId())

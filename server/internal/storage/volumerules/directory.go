@@ -131,7 +131,7 @@ func NotAdopted(s State, v *berthv1.Volume) *problem.Error {
 		remedy = "upgrade all servers, and then the agent of node " + v.GetNodeName()
 	case !HasDirectories(node):
 		remedy = "upgrade the agent of node " + v.GetNodeName()
-	case Silent(node):
+	case node.Silent():
 		remedy = "start the agent of node " + v.GetNodeName()
 	}
 	return problem.New(problem.Unsupported, "name", "the directory %q is from an earlier release, and cannot be changed until it has joined the pool %s", v.GetName(), LocalPool).

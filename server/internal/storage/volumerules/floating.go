@@ -26,7 +26,7 @@ func (b *Binding) floats(c *Claimant) bool {
 // update takes those that follow. A start takes none.
 func (b *Binding) movesCold(c *Claimant) bool {
 	previous, node := b.s.Alloc(c.Alloc.GetPreviousAlloc()), b.s.Node(b.Volume.GetNodeId())
-	return !Silent(node) && (previous.GetPower().GetMoveTo() != "" ||
+	return !node.Silent() && (previous.GetPower().GetMoveTo() != "" ||
 		previous.Stopped() && (c.Moves || node.GetDrain() != nil || previous.PoweredOff() && b.spec.GetFollow()))
 }
 

@@ -65,7 +65,7 @@ func deletedBaseMiB(s State, namespace string) (sum uint64) {
 func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 	return func(yield func(*berthv1.RetainedDisk) bool) {
 		for v := range s.InstanceVolumes(namespace) {
-			if InUse(s, v) || InstanceOf(v).GetCopiedTo() != "" || Silent(s.Node(v.GetNodeId())) {
+			if InUse(s, v) || InstanceOf(v).GetCopiedTo() != "" || s.Node(v.GetNodeId()).Silent() {
 				continue
 			}
 			if !yield(claimedDisk(v)) {
@@ -79,7 +79,7 @@ func Retained(s State, namespace string) iter.Seq[*berthv1.RetainedDisk] {
 		ns, predecessor := s.Namespace(namespace), s.DeletedNamespace(namespace)
 		for n := range s.NodesWithRetainedDisks() {
 			for _, d := range n.GetRetainedDisks() {
-				if d.GetNamespace() == namespace && d.GetCopiedTo() == "" && !Silent(n) && !tenancy.ForeignDisk(d, ns, predecessor) && !yield(d) {
+				if d.GetNamespace() == namespace && d.GetCopiedTo() == "" && !n.Silent() && !tenancy.ForeignDisk(d, ns, predecessor) && !yield(d) {
 					return
 				}
 			}

@@ -61,7 +61,7 @@ func restoreInPlace(s State, first *berthv1.Volume) *berthv1.RestoreStatus {
 	op := first.GetState().GetOperation()
 	source := op.GetVm().GetRestore()
 	r := &berthv1.RestoreStatus{BackupId: source.GetId(), Volumes: VolumeNames(op.GetVm()), Time: source.GetStartTime(), Reason: first.GetStatusReason()}
-	if node := s.Node(op.GetNodeId()); node != nil && Silent(node) {
+	if node := s.Node(op.GetNodeId()); node != nil && node.Silent() {
 		r.Reason = fmt.Sprintf("waiting for node %s, which is %s", node.GetName(), node.GetStatus())
 	}
 	from := "target " + source.GetTarget()

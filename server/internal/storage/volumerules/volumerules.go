@@ -155,7 +155,7 @@ func Claims(s State, v *berthv1.Volume) (claims []Claim) {
 // local volume that never arrived. It can no longer open the volume, so its exit is not awaited.
 func stranded(s State, v *berthv1.Volume, a *berthv1.Alloc) bool {
 	elsewhere := v.GetNodeId() != "" && v.GetNodeId() != a.GetNodeId() && v.GetState().GetMove() == nil
-	return elsewhere && !a.Wanted() && WriterOf(v, a.GetId()) == nil && Silent(s.Node(a.GetNodeId()))
+	return elsewhere && !a.Wanted() && WriterOf(v, a.GetId()) == nil && s.Node(a.GetNodeId()).Silent()
 }
 
 // Excludes reports whether two claims cannot use a volume at the same time. Only readers may be on
@@ -201,7 +201,7 @@ func Blocks(s State, v *berthv1.Volume, w *berthv1.VolumeWriter, c Claim) bool {
 	switch {
 	case w.GetFenceTime() != nil:
 		return w.GetNodeId() == c.Alloc.GetNodeId() // the fence may cover the whole node
-	case w.GetReadOnly() && Silent(s.Node(w.GetNodeId())):
+	case w.GetReadOnly() && s.Node(w.GetNodeId()).Silent():
 		return false
 	}
 	holder := Claim{cmp.Or(s.Alloc(w.GetAllocId()), &berthv1.Alloc{Id: w.GetAllocId(), NodeId: w.GetNodeId()}), berthv1.AccessSingleWriter}
@@ -209,11 +209,6 @@ func Blocks(s State, v *berthv1.Volume, w *berthv1.VolumeWriter, c Claim) bool {
 		holder.Access = grant.GetAccess()
 	}
 	return c.excludesOn(v, holder)
-}
-
-// Silent reports whether a node, which may be nil, is unreachable or was removed.
-func Silent(n *berthv1.Node) bool {
-	return n == nil || n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected || n.GetStatus() == berthv1.Node_asleep
 }
 
 // defaultKillTimeout matches the default in the schema.

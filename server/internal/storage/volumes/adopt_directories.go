@@ -149,9 +149,9 @@ func (m *Manager) AdoptionError(v *berthv1.Volume) error {
 func (m *Manager) DeleteUnadopted(ctx context.Context, v *berthv1.Volume, force bool) (dataKept bool, _ error) {
 	view := m.cfg.Store.View()
 	switch node := view.Node(v.GetNodeId()); {
-	case volumerules.Silent(node) && force:
+	case node.Silent() && force:
 		return true, m.changeUnadopted(ctx, v, &berthv1.VolumeChanged{Action: berthv1.VolumeChanged_detach})
-	case volumerules.Silent(node):
+	case node.Silent():
 		return false, problem.New(problem.Conflict, "name", "cannot delete volume %q: node %s is not connected", v.GetName(), v.GetNodeName()).
 			WithRemedy("start its agent, or use %s to delete only the record", problem.Flag("force"))
 	case node.Volume(v.GetNamespace(), v.GetName()) == nil:

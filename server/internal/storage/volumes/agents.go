@@ -174,7 +174,7 @@ func obstacle(view *state.View, v *berthv1.Volume, c volumerules.Claim) string {
 		return ""
 	case w.GetFenceTime() != nil:
 		return "is fenced on this node until an earlier allocation has closed it"
-	case !volumerules.Silent(node):
+	case !node.Silent():
 		return "is still open on node " + name
 	case node == nil || !v.GetSpec().GetShared() && volumerules.NodePool(node, x.GetPool()).GetFences():
 		return "is waiting for its writer on node " + name + " to be fenced"

@@ -298,7 +298,7 @@ func (m *Manager) gatherDisks(ctx context.Context, view *state.View, a *berthv1.
 		case !i.GetDisk().GetRestoring():
 		case view.Node(v.GetNodeId()) == nil || v.GetState().GetMissing():
 			lineage.CancelRestore(next, time.Now())
-		case volumerules.Silent(view.Node(v.GetNodeId())):
+		case view.Node(v.GetNodeId()).Silent():
 			waiting = problem.New(problem.Unavailable, "", "the restored disk %q is on node %s, which is down", i.GetDisk().GetName(), v.GetNodeName()).
 				WithRemedy("bring the node back, or remove it")
 		default:

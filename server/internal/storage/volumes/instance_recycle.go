@@ -65,7 +65,7 @@ func (m *Manager) stage(ctx context.Context, v *berthv1.Volume, head *berthv1.Al
 		return v, err
 	}
 	to := volumerules.Place{Pool: volumerules.LocalPool, NodeID: head.GetNodeId()}
-	if node := view.Node(to.NodeID); head.Terminal() || to.NodeID == v.GetNodeId() || volumerules.Silent(node) || !volumerules.HasDirectories(node) {
+	if node := view.Node(to.NodeID); head.Terminal() || to.NodeID == v.GetNodeId() || node.Silent() || !volumerules.HasDirectories(node) {
 		return v, nil
 	}
 	_ = m.note(v, stepMove, nil)

@@ -83,7 +83,7 @@ func (m *Manager) move(ctx context.Context, view *state.View, v *berthv1.Volume)
 	}
 	// A drain would only try again, so its instance keeps waiting, and shows the reason.
 	if a := view.Alloc(move.GetAllocId()); move.GetMethod() == berthv1.VolumeCopy_offline && a != nil && a.Wanted() && !a.Terminal() &&
-		!volumerules.Silent(view.Node(move.GetNodeId())) {
+		!view.Node(move.GetNodeId()).Silent() {
 		return err
 	}
 	return m.endMove(ctx, v, func(_ *state.View, next *berthv1.Volume) { cancelMove(next, "the move was cancelled: "+reasonOf(err)) })
@@ -160,7 +160,7 @@ func (m *Manager) awaitMigration(ctx context.Context, view *state.View, v *berth
 	switch {
 	case incoming.Ran() || incoming != nil && source.MovedTo() == incoming.GetId():
 		return m.endMove(ctx, v, func(view *state.View, next *berthv1.Volume) { commitMove(view, next, next.GetState().GetHandle()) })
-	case incoming == nil || incoming.Ended() || incoming.Terminal() && !volumerules.Silent(view.Node(v.GetNodeId())):
+	case incoming == nil || incoming.Ended() || incoming.Terminal() && !view.Node(v.GetNodeId()).Silent():
 		return m.endMove(ctx, v, func(_ *state.View, next *berthv1.Volume) { cancelMove(next, "") })
 	}
 	return nil
@@ -170,7 +170,7 @@ func (m *Manager) awaitMigration(ctx context.Context, view *state.View, v *berth
 func (m *Manager) mirror(ctx context.Context, view *state.View, v *berthv1.Volume) (err error) {
 	move := v.GetState().GetMove()
 	w := volumerules.WriterOf(v, move.GetAllocId())
-	if w == nil || volumerules.Silent(view.Node(w.GetNodeId())) {
+	if w == nil || view.Node(w.GetNodeId()).Silent() {
 		return refused(problem.New(problem.Conflict, "name", "the VM stopped, or its node did").WithRemedy("move the volume again"))
 	}
 	created, err := m.order(ctx, view, copyOf(v, move), w.GetNodeId(), &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_create})

@@ -177,7 +177,7 @@ func (m *Manager) perform(ctx context.Context, view *state.View, v *berthv1.Volu
 	} else if op.GetAction() == berthv1.VolumeOperation_update {
 		s = stepUpdate
 	}
-	if volumerules.Silent(view.Node(op.GetNodeId())) {
+	if view.Node(op.GetNodeId()).Silent() {
 		return m.reassign(ctx, view, v, s)
 	}
 	name := cmp.Or(op.GetSnapshotId(), volumerules.StoredName(volumerules.SnapshotOf(v, op.GetName())), op.GetName())

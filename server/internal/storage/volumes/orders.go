@@ -126,7 +126,7 @@ func nodeFor(view *state.View, v *berthv1.Volume) (string, error) {
 		return nodeForShared(view, v, anyNode)
 	}
 	for _, w := range v.GetState().GetWriters() {
-		unreachable := volumerules.Silent(view.Node(w.GetNodeId()))
+		unreachable := view.Node(w.GetNodeId()).Silent()
 		if place.NodeID == "" && w.GetFenceTime() == nil && !(w.GetReadOnly() && unreachable) {
 			place.NodeID = w.GetNodeId()
 		}

@@ -51,7 +51,7 @@ func (m *Manager) notifyWriters(ctx context.Context, v *berthv1.Volume) error {
 	v = volumerules.Stored(view, v)
 	var nodes []string
 	for _, w := range v.GetState().GetWriters() {
-		if n := view.Node(w.GetNodeId()); !slices.Contains(nodes, w.GetNodeId()) && !volumerules.Silent(n) && volumerules.EnforcesSize(n) {
+		if n := view.Node(w.GetNodeId()); !slices.Contains(nodes, w.GetNodeId()) && !n.Silent() && volumerules.EnforcesSize(n) {
 			nodes = append(nodes, w.GetNodeId())
 		}
 	}

@@ -127,7 +127,7 @@ func entriesOf(pool volumerules.Pool, nodes []*berthv1.Node) (all []poolEntry) {
 			e.Problem = "the node is " + n.GetStatus().String()
 		case pool.Local():
 			e.Problem = cmp.Or(reported, scheduler.PoolRefuses(n, pool.Name))
-		case reported != "" && !volumerules.Silent(n):
+		case reported != "" && !n.Silent():
 			e.Problem = cmp.Or(e.GetProblem(), n.GetName()+": "+reported)
 		}
 	}

@@ -217,7 +217,7 @@ func (m *Manager) DeleteVMSnapshot(ctx context.Context, namespace, name string, 
 	for _, part := range s.GetVolumes() {
 		view := m.cfg.Store.View()
 		// A part that is out of reach stays with its volume, from which it can be deleted later.
-		if v := volumerules.VolumeOfPart(view, namespace, part); has(v) && !volumerules.Deleted(v) && (v.GetNodeId() == "" || !volumerules.Silent(view.Node(v.GetNodeId()))) {
+		if v := volumerules.VolumeOfPart(view, namespace, part); has(v) && !volumerules.Deleted(v) && (v.GetNodeId() == "" || !view.Node(v.GetNodeId()).Silent()) {
 			m.awaitIdle(ctx, v)
 			parts = append(parts, part)
 		}
@@ -267,7 +267,7 @@ func (m *Manager) performVM(ctx context.Context, view *state.View, v *berthv1.Vo
 		return recheck, nil
 	}
 	begun := reverts && !op.GetVm().GetRestore().GetVerifying() // an earlier order may have changed a volume
-	if volumerules.Silent(view.Node(op.GetNodeId())) {
+	if view.Node(op.GetNodeId()).Silent() {
 		return m.reassignVM(ctx, view, v)
 	}
 	order := &berthv1.VolumeOrder{Action: berthv1.VolumeOrder_snapshot_vm, Name: op.GetName(), Vm: proto.CloneOf(op.GetVm())}

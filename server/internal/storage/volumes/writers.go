@@ -44,7 +44,7 @@ func (m *Manager) reconcileWriters(ctx context.Context, key controller.Key) (aga
 	again, err = m.releaseStranded(ctx, view, v)
 	fencing := false
 	for _, w := range v.GetState().GetWriters() {
-		if w.GetFenceTime() != nil || volumerules.Silent(view.Node(w.GetNodeId())) {
+		if w.GetFenceTime() != nil || view.Node(w.GetNodeId()).Silent() {
 			again = writerPoll
 		}
 		switch {
@@ -52,7 +52,7 @@ func (m *Manager) reconcileWriters(ctx context.Context, key controller.Key) (aga
 			err = cmp.Or(m.maintainFence(ctx, view, v, w), err)
 		case exited(view, w):
 			err = cmp.Or(m.dropWriter(ctx, v, w), err)
-		case volumerules.Silent(view.Node(w.GetNodeId())) && !w.GetReadOnly():
+		case view.Node(w.GetNodeId()).Silent() && !w.GetReadOnly():
 			fencing, err = true, cmp.Or(m.cutOff(ctx, view, v, w), err)
 		}
 	}
@@ -66,7 +66,7 @@ func (m *Manager) reconcileWriters(ctx context.Context, key controller.Key) (aga
 // silent node was declared over by someone else, so its writer is fenced if that is possible.
 func exited(view *state.View, w *berthv1.VolumeWriter) bool {
 	a, node := view.Alloc(w.GetAllocId()), view.Node(w.GetNodeId())
-	return (a == nil || a.Ended()) && !volumerules.Silent(node) || w.GetReadOnly() && (a == nil || a.Ended() || node == nil)
+	return (a == nil || a.Ended()) && !node.Silent() || w.GetReadOnly() && (a == nil || a.Ended() || node == nil)
 }
 
 func removeWriter(v *berthv1.Volume, allocID string) {
@@ -94,7 +94,7 @@ func fencer(view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) (strin
 // neededElsewhere reports whether a writer delays a volume's destruction, or an allocation on a node that responds.
 func neededElsewhere(view *state.View, v *berthv1.Volume, w *berthv1.VolumeWriter) bool {
 	return volumerules.Deleted(v) || slices.ContainsFunc(volumerules.Claims(view, v), func(c volumerules.Claim) bool {
-		return c.Alloc.Wanted() && !c.Alloc.Terminal() && !volumerules.Silent(view.Node(c.Alloc.GetNodeId())) && volumerules.Blocks(view, v, w, c)
+		return c.Alloc.Wanted() && !c.Alloc.Terminal() && !view.Node(c.Alloc.GetNodeId()).Silent() && volumerules.Blocks(view, v, w, c)
 	})
 }
 
@@ -204,13 +204,13 @@ func (m *Manager) stop(ctx context.Context, a *berthv1.Alloc, reason string) err
 // checkUnused returns an error if a volume is claimed or open. With force, silent nodes do not count.
 func checkUnused(view *state.View, v *berthv1.Volume, force bool) error {
 	for _, c := range volumerules.Claims(view, v) {
-		if !force || c.Alloc.Wanted() && !c.Alloc.Terminal() || !volumerules.Silent(view.Node(c.Alloc.GetNodeId())) {
+		if !force || c.Alloc.Wanted() && !c.Alloc.Terminal() || !view.Node(c.Alloc.GetNodeId()).Silent() {
 			return problem.New(problem.Conflict, "name", "volume %q is in use by %s", v.GetName(), c.Alloc.Name()).
 				WithRemedy("stop the jobs that %s lists, and wait for them to exit", inspect.Volume(v.GetName()))
 		}
 	}
 	for _, w := range v.GetState().GetWriters() {
-		if w.GetFenceTime() == nil && !exited(view, w) && !(force && volumerules.Silent(view.Node(w.GetNodeId()))) {
+		if w.GetFenceTime() == nil && !exited(view, w) && !(force && view.Node(w.GetNodeId()).Silent()) {
 			return problem.New(problem.Conflict, "name", "volume %q is still open on node %s", v.GetName(), cmp.Or(view.Node(w.GetNodeId()).GetName(), w.GetNodeId())).
 				WithRemedy("wait until the node has closed it")
 		}
