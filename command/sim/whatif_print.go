@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -26,7 +27,7 @@ func (w *WhatIf) print(out Output, a *answer) {
 		out.printf("No instances to place.\n")
 	}
 	for _, u := range a.unplaced {
-		out.printf("\n%s.%s: %s (%s) cannot be placed\n", u.Alloc.GetJob(), u.Alloc.GetGroup(), ui.Count(u.count, "instance"), u.why)
+		out.printf("\n%s.%s: %s (%s) cannot be placed\n", jobLabel(u.Alloc), u.Alloc.GetGroup(), ui.Count(u.count, "instance"), u.why)
 		if u.PreemptedBy != "" {
 			out.printf("  preempted by %s\n", u.PreemptedBy)
 		}
@@ -42,6 +43,11 @@ func (w *WhatIf) print(out Output, a *answer) {
 		}
 	}
 	out.printf("\nbefore  %s\nafter   %s\n", formatLoad(&a.before), formatLoad(&a.after))
+}
+
+// jobLabel returns the name of an allocation's job, with its namespace unless that is the default one.
+func jobLabel(a *berthv1.Alloc) string {
+	return strings.TrimPrefix(a.GetNamespace()+"/", "default/") + a.GetJob()
 }
 
 // stopped returns the IDs of the job's current allocations that no longer run afterwards.
@@ -64,7 +70,7 @@ func (a *answer) placementTable() *ui.Table {
 	type row struct{ job, group, reason, node string }
 	counts, order := map[row]int{}, []row(nil)
 	for _, p := range a.outcome.Restarts {
-		r := row{p.Alloc.GetJob(), p.Alloc.GetGroup(), a.why(p.Alloc, p.Previous), p.Alloc.GetNodeName()}
+		r := row{jobLabel(p.Alloc), p.Alloc.GetGroup(), a.why(p.Alloc, p.Previous), p.Alloc.GetNodeName()}
 		if counts[r]++; counts[r] == 1 {
 			order = append(order, r)
 		}

@@ -106,6 +106,9 @@ func (o *options) question(a *cli.App, c *client.Client) (q *berthv1.GetHeadroom
 	if o.changed("var") || o.changed("var-file") {
 		return nil, problem.New(problem.Invalid, "-var", "variables have no effect without a job").WithRemedy("add -job FILE")
 	}
+	if o.changed("cpus") && o.vm.GetCpus() == 0 {
+		return nil, problem.New(problem.Invalid, "-cpus", "a VM needs at least one vCPU")
+	}
 	root := &berthv1.VMDisk{Name: vmkind.RootDisk, Pool: o.pool}
 	if root.SizeMib, err = storage.ParseMiB("-disk", o.disk); err != nil {
 		return nil, err

@@ -43,4 +43,4 @@ until_true mentions 'volume default/homebound.root is lost' berth capacity "$hos
 
 say 'With one server down, each other host is needed'
 cloudlab stop h3 server
-until_true mentions 'the servers lose their quorum: 1 of 3 is there; unavailable: h3' berth capacity h1
+until_true mentions 'the servers lose their quorum: 1 of 3 runs on this host; unavailable: h3' berth capacity h1

@@ -47,6 +47,9 @@ func (r *recovery) giveUp(q *Request) {
 	if obstacle := mainObstacle(q.failure.Explanation); obstacle != "" {
 		detail += " (" + obstacle + ")"
 	}
+	if x := q.failure.Explanation; x != nil && r.silent(q.Instances[0].Previous.GetNodeId()) {
+		x.Remedies = nil // they would advise bringing the failed node back
+	}
 	for _, i := range q.rest() {
 		c := Casualty{
 			Alloc: cmp.Or(r.origin(i.Previous), i.Next), Cause: cause, Expected: q.Expected, Detail: detail,

@@ -24,6 +24,21 @@ func (c *Cluster) Fail(ctx context.Context, nodeIDs []string) (*Outcome, error) 
 	return o, nil
 }
 
+// Recover restarts the work of the nodes that have gone silent within MaxWait. The servers have set capacity aside for
+// it, which their stored state does not show.
+func (c *Cluster) Recover() {
+	var ids []string
+	for id, n := range c.nodes {
+		if c.silent(id) && c.now.Sub(n.GetStatusTime().AsTime()) <= MaxWait {
+			ids = append(ids, id)
+		}
+	}
+	if allocs := c.active(distinct(ids)); len(allocs) > 0 {
+		defer c.Silence()()
+		_, _ = c.Restart(context.Background(), allocs) // only a context can fail it
+	}
+}
+
 // Restart places the successors of active allocations on silent nodes.
 func (c *Cluster) Restart(ctx context.Context, allocs []*berthv1.Alloc) (*Outcome, error) {
 	for _, a := range allocs {

@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"sort"
+
+	"github.com/berthd/berth/scheduler"
 )
 
 // regressionBudget limits the instances that Worsens restarts, so that a request can wait for it.
@@ -115,13 +117,25 @@ type copies struct {
 	// undo has an element for each placed copy, and ids holds their allocations' IDs.
 	undo []func()
 	ids  map[string]bool
+	// tolerated has, for the hosts of other node pools, the instances that lack capacity even without copies.
+	tolerated map[string]int
 }
 
-// Headroom counts copies of a job. requests adds the copy with a number to the rules, and returns its requests.
-func (c *Cluster) Headroom(ctx context.Context, requests func(i int) []*Request) (h Headroom, err error) {
+// Headroom counts copies of a job in a node pool. requests adds the copy with a number to the rules, and returns its requests.
+func (c *Cluster) Headroom(ctx context.Context, pool string, requests func(i int) []*Request) (h Headroom, err error) {
 	defer c.Mark()()
 	defer c.Silence()()
-	s := &copies{Cluster: c, requests: requests, ids: map[string]bool{}}
+	s := &copies{Cluster: c, requests: requests, ids: map[string]bool{}, tolerated: map[string]int{}}
+	for _, n := range c.Hosts() {
+		if pool == scheduler.AllPools || poolOf(n) == cmp.Or(pool, "default") {
+			continue
+		}
+		o, err := c.Try(ctx, n.GetId())
+		if err != nil {
+			return h, err
+		}
+		s.tolerated[n.GetId()] = o.shortfall()
+	}
 	for len(s.ids) < MaxHeadroom && ctx.Err() == nil && s.add() {
 	}
 	h.Fits, h.Capped = len(s.undo), len(s.ids) >= MaxHeadroom
@@ -170,10 +184,9 @@ func (s *copies) resize(n int) *copies {
 	return s
 }
 
-// survives reports whether no work lacks capacity after the loss of a host, and all copies have another node.
+// survives reports whether no further work lacks capacity after the loss of a host, and all copies have another node.
 func (s *copies) survives(ctx context.Context, host string) bool {
 	o, err := s.Try(ctx, host)
-	return err == nil && !slices.ContainsFunc(o.Casualties, func(c Casualty) bool {
-		return c.Expected && (c.Cause.Fixable() || s.ids[c.Alloc.GetId()])
-	})
+	isCopy := func(c Casualty) bool { return c.Expected && s.ids[c.Alloc.GetId()] }
+	return err == nil && o.shortfall() <= s.tolerated[host] && !slices.ContainsFunc(o.Casualties, isCopy)
 }

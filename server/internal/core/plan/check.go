@@ -26,14 +26,17 @@ type Check struct {
 	added int
 }
 
-// NewCheck returns a Check. Its cost grows with the number of nodes and allocations.
+// NewCheck returns a Check, in which the work of nodes that have just failed has restarted. Its cost grows with the
+// number of nodes and allocations.
 func NewCheck(view *state.View, now time.Time) *Check {
 	nodes := make(map[string]*berthv1.Node, view.NodeCount())
 	for n := range view.Nodes("") {
 		nodes[n.GetId()] = n
 	}
 	rules := newCheckRules(newRestarter(newOverlay(view, nodes), fleetOf(view, now), now), newOccupancy(func() *state.View { return view }))
-	return &Check{rules: rules, cluster: simulator.NewCluster(rules.fleet, nodes, rules, now)}
+	cluster := simulator.NewCluster(rules.fleet, nodes, rules, now)
+	cluster.Recover()
+	return &Check{rules: rules, cluster: cluster}
 }
 
 // Measure makes the Check consider what overcommitted VMs use, and what their nodes can spare. It returns c, and must precede
@@ -107,7 +110,7 @@ func (c *Check) Headroom(ctx context.Context, spec *berthv1.Job) (simulator.Head
 		}
 	}
 	var copies []*berthv1.Job
-	return c.cluster.Headroom(ctx, func(i int) []*simulator.Request {
+	return c.cluster.Headroom(ctx, spec.GetNodePool(), func(i int) []*simulator.Request {
 		if i == len(copies) {
 			copies = append(copies, proto.CloneOf(spec))
 			copies[i].Name = fmt.Sprintf("%s#%d", spec.GetName(), i) // no stored job has such a name

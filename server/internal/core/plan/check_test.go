@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/internal/workload/simulator"
@@ -70,8 +71,9 @@ func TestCheckNamesCauses(t *testing.T) {
 		"(a:no_capacity)": newJob("a", 1, 3000, asBatch),
 	} {
 		withNodes(t, 0, func(c *cluster) {
-			c.quota("team", &berthv1.Quota{CpuMilli: 1500})
+			c.quota("team", &berthv1.Quota{CpuMilli: 1000})
 			c.startOn("n1", job)
+			c.quota("team", &berthv1.Quota{CpuMilli: 500})
 			c.startOn("n2", newJob("filler", 1, 2000, onNode("n2")))
 			check := c.newCheck()
 			o, err := check.Fail(t.Context(), nodeID("n1"))
@@ -102,6 +104,36 @@ func TestCheckFollowsVictims(t *testing.T) {
 		c.settle(outageWait + 5*time.Second)
 		if c.on("n2", "high") != 1 || c.on("n3", "mid") != 1 || c.running("low") != 0 {
 			t.Errorf("the failure had another result:\n%s", describeAll(c.store.View().Allocs("")))
+		}
+	})
+}
+
+func TestFullQuotaFailsOver(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.quota("team", &berthv1.Quota{CpuMilli: 3000})
+		c.startOn("n1", newJob("web", 1, 1000, in("team")), newJob("db", 1, 1000, in("team"), stateful("", stopAfter(time.Second))),
+			newJob("batch", 1, 1000, in("team"), asBatch), newJob("queued", 1, 1000, in("team"), asBatch))
+		c.startOn("n2")
+		c.wantOutcome("batch>n2 db>n2 web>n2")(c.newCheck().Fail(t.Context(), nodeID("n1")))
+		c.setNode("n1", berthv1.Node_down)
+		c.settle(outageWait + 5*time.Second)
+		if c.runningOn("n2", "web")+c.runningOn("n2", "db")+c.runningOn("n2", "batch") != 3 || c.runningOn("n2", "queued") != 0 || c.refused > 0 {
+			t.Errorf("the failure had another result:\n%s", describeAll(c.store.View().Allocs("")))
+		}
+	})
+}
+
+// The capacity that is set aside for an instance which waits for its fence is not free.
+func TestCheckCountsPendingRestarts(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.startOn("n1", newJob("db", 1, 3000, stateful("", stopAfter(time.Minute))))
+		c.startOn("n2", newJob("web", 1, 2000))
+		c.startOn("n3")
+		c.setNode("n1", berthv1.Node_down)
+		c.settle(time.Second)
+		c.wantOutcome("web:no_capacity")(c.newCheck().Fail(t.Context(), nodeID("n2")))
+		if h, err := c.newCheck().Headroom(t.Context(), newJob("unit", 1, 1000)); err != nil || h.Fits != 3 {
+			t.Errorf("Headroom = %+v, %v", h, err)
 		}
 	})
 }
@@ -181,6 +213,24 @@ func TestCheckMeasuresTheMargin(t *testing.T) {
 		}
 		if len(check.Allocs()) != 2 {
 			t.Errorf("the questions have left %d allocations", len(check.Allocs()))
+		}
+	})
+}
+
+func TestHeadroomIgnoresTheShortageOfAnotherPool(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.startOn("n1")
+		c.startOn("n2")
+		check, full := c.newCheck(), newJob("full", 2, 4000, func(j *berthv1.Job) { j.NodePool = "other" })
+		change := Hypothesis{Jobs: []*berthv1.Job{full}}
+		for _, name := range []string{"o1", "o2"} {
+			n := proto.CloneOf(check.Hosts()[0])
+			n.Id, n.Name, n.Pool = name, name, "other"
+			change.Add = append(change.Add, NewNodes{Node: n})
+		}
+		c.wantOutcome("full>o1 full>o2")(check.Apply(t.Context(), change))
+		if h, err := check.Headroom(t.Context(), newJob("unit", 1, 1000)); err != nil || h != (simulator.Headroom{Fits: 8, Surviving: 4}) {
+			t.Errorf("Headroom = %+v, %v", h, err)
 		}
 	})
 }

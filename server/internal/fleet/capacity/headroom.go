@@ -3,6 +3,7 @@ package capacity
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -58,6 +59,9 @@ func (s *Service) sampleOf(ctx context.Context, view *state.View, q *berthv1.Get
 	if err != nil {
 		return nil, err
 	}
+	if pool := sample.Job.GetNodePool(); !poolExists(view, pool) {
+		return nil, problem.New(problem.NotFound, "node_pool", "node pool %.80q has no nodes", pool).WithRemedy("check the name")
+	}
 	if n := Instances(sample.Job); n > simulator.MaxHeadroom {
 		return nil, problem.New(problem.Invalid, "job", "job %.80q has %d instances, and the count stops at %d", sample.Job.GetName(), n, simulator.MaxHeadroom).
 			WithRemedy("count copies of a smaller job")
@@ -68,6 +72,16 @@ func (s *Service) sampleOf(ctx context.Context, view *state.View, q *berthv1.Get
 	}
 	sample.Job = securitykind.LimitPreemption(limits, securitykind.LimitDefaultPriority(limits, sample.Job, written))
 	return sample, securitykind.CheckJob(limits, sample.Job)
+}
+
+// poolExists reports whether a job's node pool is a built-in one, or has a node.
+func poolExists(view *state.View, pool string) bool {
+	for n := range view.Nodes("") {
+		if n.GetPool() == pool {
+			return true
+		}
+	}
+	return slices.Contains([]string{"", "default", scheduler.AllPools}, pool)
 }
 
 // Instances returns the number of instances that a simulation places for a job.

@@ -101,16 +101,19 @@ func (s *servers) addImpact(d Domain, l *feature.Loss) {
 
 // describe says where the servers are. It names no host, so that the results of hosts can be grouped.
 func (s *servers) describe(d Domain, lost int, stopped upgradecheck.Voters) string {
-	verb, place := "are", "there"
+	verb, place := "run", "on this host"
 	if lost == 1 {
-		verb = "is"
+		verb = "runs"
+	}
+	if len(d.Nodes) > 1 {
+		place = "on these hosts"
 	}
 	if d.Kind == failure.Rack {
 		place = "in " + d.Name
 	}
 	text := fmt.Sprintf("%d of %d %s %s", lost, len(s.voters), verb, place)
 	if len(s.voters) == 1 {
-		text = "the only server is " + place
+		text = "the only server runs " + place
 	}
 	if len(stopped) > 0 {
 		text += "; unavailable: " + serverNames(stopped)

@@ -59,7 +59,7 @@ func (s *Service) detail(ctx context.Context, a audience, q *berthv1.GetCapacity
 		// A tenant gets the same error for a host that does not exist as for one that it may not know of.
 		if report = a.report(&Result{Failures: failures, Time: time.Now(), Revision: sim.view.Revision()}, maxDetailedImpacts); len(report.GetFailures()) == 0 {
 			return problem.New(problem.NotFound, field, "the report has no %s %.80q", field, name).
-				WithRemedy("choose one from %s; hosts that are not ready are not checked", problem.Command("berth capacity"))
+				WithRemedy("choose one from %s, which omits hosts that are not ready or do not concern your services", problem.Command("berth capacity"))
 		}
 		return nil
 	})
