@@ -58,7 +58,9 @@ func TestGrowthAndDrainsWarnOfTheMargin(t *testing.T) {
 			t.Helper()
 			node := c.instance("web").GetNodeId()
 			reply, err := berthv1.NewNodeServiceClient(c.user["s1"]).PlanDrain(t.Context(), &berthv1.PlanDrainRequest{NodeId: node})
-			expect("the plan of a drain", reply, err, text, want)
+			if expect("the plan of a drain", reply, err, text, want); reply.GetBlocked() != (want && text != lacksMargin) {
+				t.Errorf("the plan of a drain has the wrong verdict: %v", reply)
+			}
 		}
 		c.register(halfHost("web", 2))
 		c.waitConverged(map[string]int{"web": 2}, time.Minute)

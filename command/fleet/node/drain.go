@@ -54,7 +54,7 @@ func (a *app) nodeDrain() *cobra.Command {
 	flags.StringVar(&f.reason, "reason", "", "`text` that records why the node is drained")
 	flags.BoolVar(&f.detach, "detach", false, "do not wait until the node is empty")
 	flags.BoolVar(&f.monitor, "monitor", false, "watch a drain in progress without changing it")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "only show what could not move, and whether the failure margin would remain")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "only show what could not move, and whether the failure margin would remain; exit with 2 if the drain could not finish")
 	a.WithYes(cmd)
 	a.WithOutput(cmd)
 	cmd.ValidArgsFunction = a.CompleteNodes

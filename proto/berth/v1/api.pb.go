@@ -3795,7 +3795,9 @@ func (x *PlanDrainRequest) GetNodeId() string {
 type PlanDrainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Human-readable. Empty: all work can move, and the failure margin remains.
-	Warnings      []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// An instance of a service cannot move, so the drain would last until its deadline.
+	Blocked       bool `protobuf:"varint,2,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3835,6 +3837,13 @@ func (x *PlanDrainResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *PlanDrainResponse) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
 }
 
 // RemoveNodeRequest names a node.
@@ -6854,9 +6863,10 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x0fkeep_ineligible\x18\x05 \x01(\bR\x0ekeepIneligible\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\"+\n" +
 	"\x10PlanDrainRequest\x12\x17\n" +
-	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"/\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"I\n" +
 	"\x11PlanDrainResponse\x12\x1a\n" +
-	"\bwarnings\x18\x01 \x03(\tR\bwarnings\",\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\x12\x18\n" +
+	"\ablocked\x18\x02 \x01(\bR\ablocked\",\n" +
 	"\x11RemoveNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"\x14\n" +
 	"\x12RemoveNodeResponse\"\xaf\x02\n" +

@@ -43,8 +43,7 @@ func (s nodeService) PlanDrain(ctx context.Context, q *berthv1.PlanDrainRequest)
 		return nil, err
 	}
 	mayRead := func(namespace string) bool { return rpc.PermissionsOf(ctx).Allows(acl.Read, namespace) }
-	warnings, err := margin.DrainWarnings(ctx, s.a.features.Fleet.Capacity.Simulate(ctx, view), view, node, mayRead)
-	return &berthv1.PlanDrainResponse{Warnings: warnings}, err
+	return margin.PlanDrain(ctx, s.a.features.Fleet.Capacity.Simulate(ctx, view), view, node, mayRead)
 }
 
 // drainOf returns the node change for a request, or nil. An updated drain keeps its start time,

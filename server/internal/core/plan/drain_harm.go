@@ -14,11 +14,7 @@ func DrainHarm(view *state.View, o *simulator.Outcome) iter.Seq2[*berthv1.Alloc,
 	return func(yield func(*berthv1.Alloc, string) bool) {
 		for _, c := range o.Casualties {
 			job := view.Job(c.Alloc.GetNamespace(), c.Alloc.GetJob())
-			reason := c.Detail
-			if c.Cause == simulator.NoMatch {
-				reason = "it fits on no other node, however empty"
-			}
-			if job.GetType() != berthv1.Job_system && job.Maintenance() == "" && !yield(c.Alloc, reason) {
+			if job.GetType() != berthv1.Job_system && job.Maintenance() == "" && !yield(c.Alloc, c.Detail) {
 				return
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/berthd/berth/internal/fleet/failure"
+	"github.com/berthd/berth/internal/workload/simulator"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
@@ -15,9 +16,9 @@ import (
 // maxListed limits the groups that the warnings of a drain name, and the impacts of stopping the host.
 const maxListed = 10
 
-// DrainWarnings describes what a drain of a node could not move, the margin that it would use up, and what would
+// PlanDrain describes what a drain of a node could not move, the margin that it would use up, and what would
 // fail if the host then stopped. It names only the objects of the namespaces that mayRead accepts.
-func DrainWarnings(ctx context.Context, sim *capacity.Simulation, view *state.View, node *berthv1.Node, mayRead func(namespace string) bool) ([]string, error) {
+func PlanDrain(ctx context.Context, sim *capacity.Simulation, view *state.View, node *berthv1.Node, mayRead func(namespace string) bool) (*berthv1.PlanDrainResponse, error) {
 	if _, err := sim.Placement().Apply(ctx, plan.Hypothesis{Wake: capacity.Wakeable(view), Drain: plan.Leaving(view, node.GetId())}); err != nil {
 		return nil, err
 	}
@@ -48,7 +49,10 @@ func DrainWarnings(ctx context.Context, sim *capacity.Simulation, view *state.Vi
 			stops = append(stops, fmt.Sprintf("if the host of %s stops, %s", node.GetName(), failure.Text(impact)))
 		}
 	}
-	return append(warnings, shorten(stops)...), nil
+	blocks := func(c simulator.Casualty) bool {
+		return view.Job(c.Alloc.GetNamespace(), c.Alloc.GetJob()).GetType() == berthv1.Job_service && c.Alloc.GetNodeId() == node.GetId()
+	}
+	return &berthv1.PlanDrainResponse{Warnings: append(warnings, shorten(stops)...), Blocked: slices.ContainsFunc(regression.Change.Casualties, blocks)}, nil
 }
 
 // shorten returns the first distinct lines, and counts the others.
