@@ -5,6 +5,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/state"
 )
 
 // Names of checks in explanations.
@@ -19,6 +20,12 @@ const (
 // preempts reports whether a job may preempt other jobs.
 func preempts(spec *berthv1.Job, config *berthv1.SchedulerConfig) bool {
 	return spec != nil && !config.GetNoPreemption() && (spec.Preempt == nil || spec.GetPreempt())
+}
+
+// Preemptors returns a function that reports whether the jobs of a view may preempt under the current limits.
+func Preemptors(view *state.View) func(*berthv1.Job) bool {
+	limits := limitsCache{}
+	return func(spec *berthv1.Job) bool { return limits.preempts(view, spec) }
 }
 
 // preemption is the planned placement of one instance of a set, which fits once its victims have

@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/internal/core/plan"
 	"github.com/berthd/berth/server/internal/core/state"
 )
 
@@ -22,14 +23,14 @@ func (l *ledger) floorOf(view *state.View, c change) uint32 {
 	if f := l.floors[pool]; start.Before(f.expires) {
 		return f.priority
 	}
-	lowest := uint32(math.MaxUint32)
+	lowest, mayPreempt := uint32(math.MaxUint32), plan.Preemptors(view)
 	for _, job := range slices.AppendSeq(l.unwritten(view, c).Jobs, view.Jobs("", "")) {
 		shares := job.GetNodePool() == pool || job.GetNodePool() == scheduler.AllPools || pool == scheduler.AllPools
 		if !shares || job.GetType() != berthv1.Job_service || job.GetStopped() {
 			continue
 		}
 		lowest = min(lowest, job.GetPriority())
-		if view.SchedulerConfig().GetNoPreemption() || !preempts(job) {
+		if !mayPreempt(job) {
 			lowest = 0
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"fmt"
 
 	"github.com/berthd/berth/internal/fleet/fleetkind"
+	"github.com/berthd/berth/internal/workload/simulator"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -147,7 +148,7 @@ type harm struct {
 	// margin whenever it does.
 	host string
 	// waits is why the job cannot start now.
-	waits   string
+	waits   *simulator.Casualty
 	refused bool
 	// floor is the lowest priority of the pool's services, if the change is a batch job.
 	floor uint32
@@ -155,13 +156,16 @@ type harm struct {
 
 func (h *harm) String() string {
 	if h.host == "" {
-		return fmt.Sprintf("the work cannot start now (%s), and could use up the failure margin of node pool %q later", h.waits, h.pool)
+		return fmt.Sprintf("the work cannot start now, and could use up the failure margin of node pool %q later: %s", h.pool, h.waits.Detail)
 	}
 	return fmt.Sprintf("with this change, node pool %q lacks the capacity to restart all work if host %s fails", h.pool, h.host)
 }
 
 func (h *harm) refusal(job *berthv1.Job) error {
 	remedy := "request less, stop other work, or ask an operator to add a host or to unset keep_failure_margin in the node_pool"
+	if h.waits != nil && h.waits.Cause == simulator.OverQuota {
+		remedy = "request less, stop other work, or ask an operator to raise the quota"
+	}
 	if isBatch(job) && h.floor > 1 {
 		remedy = fmt.Sprintf("use a priority below %d and no disruption budget, so that a failure can preempt the job; or %s", h.floor, remedy)
 	}

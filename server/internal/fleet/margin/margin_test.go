@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
+	"github.com/berthd/berth/internal/core/resource"
+	"github.com/berthd/berth/internal/security/securitykind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/feature"
 	"github.com/berthd/berth/server/internal/core/plan"
@@ -59,6 +61,17 @@ func TestAdmit(t *testing.T) {
 				t.Errorf("%s, keep_failure_margin %t: %s; want %s", test.name, refuses, got, want)
 			}
 		}
+	}
+}
+
+func TestBatchJobNeedsTheMarginOnceLimitsForbidPreemption(t *testing.T) {
+	p := newPool(t, 3, 4, true)
+	p.run(newJob("web", 8, 1000))
+	p.update(func(tx *state.Tx) {
+		tx.PutResource(&berthv1.Resource{Kind: securitykind.Limits.Name, Name: "default", Spec: resource.Encode(&berthv1.Limits{Preempt: new(false)})})
+	})
+	if got := p.admit(t.Context(), newJob("new", 1, 1000, batchAt(10))); !strings.HasPrefix(got, "refused") {
+		t.Errorf("a batch job that no service may preempt: %s", got)
 	}
 }
 

@@ -112,7 +112,7 @@ func judge(ctx context.Context, view *state.View, base plan.Hypothesis, c change
 		worst = cmp.Or(worst, h)
 	}
 	if waiting := firstWaiting(regression.Change, added.Jobs, c); waiting != nil && (c.refusable || len(standIns) > 0) {
-		return &harm{pool: poolName(c.job.GetNodePool()), waits: waiting.Detail, refused: c.refusable}, nil
+		return &harm{pool: poolName(c.job.GetNodePool()), waits: waiting, refused: c.refusable}, nil
 	}
 	return worst, nil
 }
@@ -127,7 +127,8 @@ func firstWaiting(o *simulator.Outcome, jobs []*berthv1.Job, c change) *simulato
 	for i, casualty := range o.Casualties {
 		a := casualty.Alloc
 		job := added[promiseKey{namespace: a.GetNamespace(), job: a.GetJob()}]
-		if job != nil && (casualty.Expected || !a.GetStandby() && !job.GroupNamed(a.GetGroup()).GetBestEffort()) {
+		sibling := job == c.job && c.start != "" && a.GetId() != c.start // it waited before this start
+		if job != nil && !sibling && (casualty.Expected || !a.GetStandby() && !job.GroupNamed(a.GetGroup()).GetBestEffort()) {
 			return &o.Casualties[i]
 		}
 	}
