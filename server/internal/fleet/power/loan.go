@@ -55,7 +55,7 @@ func (r *round) advanceLoan(ctx context.Context, loan *berthv1.MachineLoan) erro
 	case phase == berthv1.MachineLoan_installing:
 		return r.install(ctx, loan, m)
 	case n == nil:
-		// Garbage collection also removes a node, whatever its disks hold.
+		// Garbage collection also removes a node that has volumes, though not one with retained disks.
 		if gone := (&berthv1.Node{Id: loan.GetNodeId(), Name: loan.GetMachineName()}); cmp.Or(r.localData(gone), r.role(gone)) == "" {
 			return r.enterLoan(ctx, loan, berthv1.MachineLoan_returning, "return", "its node was removed")
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/internal/fleet/fleetkind"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/storage/lineage"
@@ -191,6 +192,9 @@ func (f *finder) collectEvaluation(e *berthv1.Evaluation) {
 // collectNode collects an expired down node, unless an allocation may still be running on it, or needs its disks.
 func (f *finder) collectNode(n *berthv1.Node) {
 	if n.GetStatus() != berthv1.Node_down || !f.olderThan(n.GetStatusTime().AsTime(), f.keep.Node) {
+		return
+	}
+	if n.GetMeta()[fleetkind.LoanMeta] != "" && len(n.GetRetainedDisks()) > 0 { // its pool erases a borrowed host whose node is gone
 		return
 	}
 	for a := range f.view.AllocsByNode(n.GetId()) {
