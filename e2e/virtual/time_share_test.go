@@ -61,8 +61,9 @@ func TestTimeShareLifecycle(t *testing.T) {
 		c.wantTurn(2*time.Second, "night", "")
 
 		// A command's hold outlasts the leader and a new version of a job.
-		if _, err := call(c, switchTimeShare, &berthv1.SwitchTimeShareRequest{Name: "office", Side: "day", Hold: durationpb.New(time.Hour)}); err != nil {
-			t.Fatal(err)
+		reply, err := call(c, switchTimeShare, &berthv1.SwitchTimeShareRequest{Name: "office", Side: "day", Hold: durationpb.New(time.Hour)})
+		if err != nil || !reply.GetInService() {
+			t.Fatalf("the switch returned %v, %v", reply, err)
 		}
 		c.leader().crash()
 		c.register(large("indexer", "b"))
@@ -73,7 +74,7 @@ func TestTimeShareLifecycle(t *testing.T) {
 
 		protected := large("shop", "a")
 		protected.Protected = true
-		_, err := registerJob(t.Context(), c.user[c.leader().name], &berthv1.RegisterJobRequest{Job: protected})
+		_, err = registerJob(t.Context(), c.user[c.leader().name], &berthv1.RegisterJobRequest{Job: protected})
 		if err == nil || !strings.Contains(err.Error(), `could no longer take part in time share "office"`) {
 			t.Errorf("protecting a member: %v", err)
 		}

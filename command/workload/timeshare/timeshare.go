@@ -76,7 +76,7 @@ func switchCommand(a *cli.App) *cobra.Command {
 			return err
 		}
 		turn, until := resp.GetTurn(), ""
-		if !detach {
+		if !detach && !resp.GetInService() {
 			if err := awaitService(ctx, a, c, args[0], turn); err != nil {
 				return err
 			}

@@ -22,6 +22,8 @@ func (g *Group) OvercommitObstacle(t *Task) string {
 		return "it shares its memory with a process on the host"
 	case g.GetBestEffort() || g.GetScaling().GetStandby() > 0:
 		return "its group is best-effort or has standby instances"
+	case g.GetTimeShare() != nil: // it lends the same memory to the other side
+		return "its group takes part in a time share"
 	case !config["balloon"].GetBoolValue():
 		return "it has no balloon"
 	}

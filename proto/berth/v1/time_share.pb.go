@@ -674,8 +674,10 @@ func (x *SwitchTimeShareRequest) GetForce() bool {
 
 // SwitchTimeShareResponse is the response of SwitchTimeShare.
 type SwitchTimeShareResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Turn          *TimeShareTurn         `protobuf:"bytes,1,opt,name=turn,proto3" json:"turn,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Turn  *TimeShareTurn         `protobuf:"bytes,1,opt,name=turn,proto3" json:"turn,omitempty"`
+	// All instances of the side are in service. If not, the status of the time share shows when they are.
+	InService     bool `protobuf:"varint,2,opt,name=in_service,json=inService,proto3" json:"in_service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -715,6 +717,13 @@ func (x *SwitchTimeShareResponse) GetTurn() *TimeShareTurn {
 		return x.Turn
 	}
 	return nil
+}
+
+func (x *SwitchTimeShareResponse) GetInService() bool {
+	if x != nil {
+		return x.InService
+	}
+	return false
 }
 
 // Member is a group of a side.
@@ -942,9 +951,11 @@ const file_berth_v1_time_share_proto_rawDesc = "" +
 	"\x04side\x18\x03 \x01(\tR\x04side\x12-\n" +
 	"\x04hold\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x16\n" +
 	"\x06resume\x18\x05 \x01(\bR\x06resume\x12\x14\n" +
-	"\x05force\x18\x06 \x01(\bR\x05force\"F\n" +
+	"\x05force\x18\x06 \x01(\bR\x05force\"e\n" +
 	"\x17SwitchTimeShareResponse\x12+\n" +
-	"\x04turn\x18\x01 \x01(\v2\x17.berth.v1.TimeShareTurnR\x04turn2\x95\x01\n" +
+	"\x04turn\x18\x01 \x01(\v2\x17.berth.v1.TimeShareTurnR\x04turn\x12\x1d\n" +
+	"\n" +
+	"in_service\x18\x02 \x01(\bR\tinService2\x95\x01\n" +
 	"\x10TimeShareService\x12\x80\x01\n" +
 	"\x0fSwitchTimeShare\x12 .berth.v1.SwitchTimeShareRequest\x1a!.berth.v1.SwitchTimeShareResponse\"(\x82\xd3\xe4\x93\x02\":\x01*\"\x1d/v1/time-shares/{name}/switchB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 

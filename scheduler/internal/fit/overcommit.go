@@ -11,7 +11,7 @@ import (
 // OvercommitMemory makes the VMs of a new request reserve only their guests' memory divided by
 // ratio, in addition to QEMU's own. group is the one that the request was compiled from.
 func (req *Request) OvercommitMemory(group *berthv1.Group, ratio float64) {
-	if ratio <= 1 || req.Stopped || group.GetTimeShare() != nil { // a time share lends the same memory to its other side
+	if ratio <= 1 || req.Stopped {
 		return
 	}
 	for i, t := range group.GetTasks() {

@@ -41,11 +41,7 @@ func (x *reader) describeMemory(info *berthv1.VMInfo, i instance, a *berthv1.All
 	}
 	if info.GetOvercommittedMib() == 0 {
 		if !a.Stopped() && overcommitsMemory(x.view, i.job.GetNodePool()) {
-			otherwise := "it has not been started or moved since the pool began to overcommit"
-			if i.group.GetTimeShare() != nil {
-				otherwise = "its group takes part in a time share"
-			}
-			info.OvercommitObstacle = cmp.Or(i.group.OvercommitObstacle(i.task), otherwise)
+			info.OvercommitObstacle = cmp.Or(i.group.OvercommitObstacle(i.task), "it has not been started or moved since the pool began to overcommit")
 		}
 		return
 	}

@@ -15,6 +15,10 @@ import (
 	"github.com/berthd/berth/server/internal/core/rpc"
 )
 
+// serviceWait is how long a response waits for the side to enter service. Most switches take less, and their callers then
+// need not wait for the status to be committed, or request it.
+const serviceWait = 100 * time.Millisecond
+
 // SwitchTimeShare implements TimeShareService.
 func (s *Service) SwitchTimeShare(ctx context.Context, q *berthv1.SwitchTimeShareRequest) (*berthv1.SwitchTimeShareResponse, error) {
 	if q.GetResume() && (q.GetSide() != "" || q.GetHold() != nil || q.GetForce()) {
@@ -41,7 +45,29 @@ func (s *Service) SwitchTimeShare(ctx context.Context, q *berthv1.SwitchTimeShar
 	if err != nil {
 		return nil, err
 	}
-	return &berthv1.SwitchTimeShareResponse{Turn: turn}, nil
+	inService := !q.GetResume() && s.awaitService(ctx, kind.Ref(rpc.NamespaceOf(q), q.GetName()), side)
+	return &berthv1.SwitchTimeShareResponse{Turn: turn, InService: inService}, nil
+}
+
+// awaitService reports whether a side has all its instances in service within serviceWait.
+func (s *Service) awaitService(ctx context.Context, ref *berthv1.ResourceRef, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, serviceWait)
+	defer cancel()
+	for store := s.Leader().Store; ; {
+		view := store.View()
+		r := view.Resource(ref)
+		if r == nil {
+			return false
+		}
+		if side, _ := observe(view, r, kind.Spec(r)).side(name); side != nil && side.inService >= side.desired {
+			return true
+		}
+		select {
+		case <-store.Reached(view.Revision() + 1):
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // commanded returns the turn that a request asks for. name is the side, or "" for the resting one.
