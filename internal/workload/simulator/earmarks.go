@@ -7,7 +7,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// earmark is the capacity that is set aside for the successor of a batch instance whose node is down, as servers do.
+// earmark is the capacity that is set aside for the successor of an instance whose node is down, as servers do.
 type earmark struct {
 	previous *allocation
 	placed   scheduler.Placement
@@ -16,19 +16,21 @@ type earmark struct {
 // afterEvents calls run now, after the events of this time that are already known.
 func (s *simulation) afterEvents(run func()) { s.add(event{at: s.now, run: run}) }
 
-// earmarkRestarts sets free capacity aside for the batch instances of a node, also if it is held for the head job.
+// earmarkRestarts sets free capacity aside for the instances of a node, also if it is held for the head job.
 func (s *simulation) earmarkRestarts(nodeID string, o *outage) {
 	if s.outages[nodeID] != o {
 		return
 	}
 	var allocs []*allocation
 	for _, h := range s.byNode[nodeID] {
-		if a := s.byID[h.Alloc.GetId()]; !a.Ending && !a.Endless && a.Gang == "" && movable(a) {
+		if a := s.byID[h.Alloc.GetId()]; !a.Ending && !a.entry.Replaced && a.entry.LostAfter <= MaxWait && a.Gang == "" && movable(a) {
 			allocs = append(allocs, a)
 		}
 	}
+	kind := map[bool]int{true: 0, false: 1} // services precede batch jobs
 	slices.SortStableFunc(allocs, func(a, b *allocation) int {
-		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(b.use.MemoryMiB, a.use.MemoryMiB), cmp.Compare(b.use.CPUMilli, a.use.CPUMilli),
+		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(kind[a.Endless], kind[b.Endless]),
+			cmp.Compare(b.use.MemoryMiB, a.use.MemoryMiB), cmp.Compare(b.use.CPUMilli, a.use.CPUMilli),
 			cmp.Compare(a.Alloc.GetNamespace(), b.Alloc.GetNamespace()), cmp.Compare(a.Alloc.GetJob(), b.Alloc.GetJob()))
 	})
 	for _, a := range allocs {

@@ -100,8 +100,10 @@ type Job struct {
 	Fixed bool
 	// Restarts is set if the instances replace those of a node that goes down at Submit. They get the free capacity first.
 	Restarts bool
-	// LostAfter is how long an allocation waits for a node that a change has marked down.
+	// LostAfter is how long an allocation waits for a node that a change has marked down. Capacity is set aside for its
+	// successor meanwhile, unless Replaced is set: its replacement is then another job, with Restarts.
 	LostAfter time.Duration
+	Replaced  bool
 
 	// Instances, if not nil, replaces RunTime. It has Count plus Backlog elements, which start in order.
 	Instances []Lifetime

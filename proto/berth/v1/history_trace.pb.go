@@ -243,7 +243,7 @@ func (x *SchedulingTrace_Settings) GetScheduler() *SchedulerConfig {
 // Submission is a job that was submitted, changed or stopped, or that has finished.
 type SchedulingTrace_Submission struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without groups if they have not changed. A deleted job has the status dead.
+	// The fields that placement depends on. A job that has finished or was deleted has only its name, stopped and the status dead.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// Who is charged for it.
 	User          *Author `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
@@ -297,11 +297,10 @@ func (x *SchedulingTrace_Submission) GetUser() *Author {
 
 // Grants describes equal allocations of a group that hold resources from now on.
 type SchedulingTrace_Grants struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Namespace  string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Job        string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	Group      string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
-	JobVersion uint64                 `protobuf:"varint,4,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Job       string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	Group     string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
 	// What each allocation holds, as in Holdings.
 	CpuMilli  uint64 `protobuf:"varint,5,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
 	MemoryMib uint64 `protobuf:"varint,6,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
@@ -369,13 +368,6 @@ func (x *SchedulingTrace_Grants) GetGroup() string {
 		return x.Group
 	}
 	return ""
-}
-
-func (x *SchedulingTrace_Grants) GetJobVersion() uint64 {
-	if x != nil {
-		return x.JobVersion
-	}
-	return 0
 }
 
 func (x *SchedulingTrace_Grants) GetCpuMilli() uint64 {
@@ -499,7 +491,7 @@ var File_berth_v1_history_trace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_history_trace_proto_rawDesc = "" +
 	"\n" +
-	"\x1cberth/v1/history_trace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x17berth/v1/resource.proto\"\xb2\t\n" +
+	"\x1cberth/v1/history_trace.proto\x12\bberth.v1\x1a\x15berth/v1/author.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x17berth/v1/resource.proto\"\x91\t\n" +
 	"\x0fSchedulingTrace\x124\n" +
 	"\x03put\x18\x01 \x01(\v2\".berth.v1.SchedulingTrace.SettingsR\x03put\x12<\n" +
 	"\adeleted\x18\x02 \x01(\v2\".berth.v1.SchedulingTrace.SettingsR\adeleted\x128\n" +
@@ -517,13 +509,11 @@ const file_berth_v1_history_trace_proto_rawDesc = "" +
 	"\n" +
 	"Submission\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12$\n" +
-	"\x04user\x18\x02 \x01(\v2\x10.berth.v1.AuthorR\x04user\x1a\xe1\x02\n" +
+	"\x04user\x18\x02 \x01(\v2\x10.berth.v1.AuthorR\x04user\x1a\xc0\x02\n" +
 	"\x06Grants\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x14\n" +
-	"\x05group\x18\x03 \x01(\tR\x05group\x12\x1f\n" +
-	"\vjob_version\x18\x04 \x01(\x04R\n" +
-	"jobVersion\x12\x1b\n" +
+	"\x05group\x18\x03 \x01(\tR\x05group\x12\x1b\n" +
 	"\tcpu_milli\x18\x05 \x01(\x04R\bcpuMilli\x12\x1d\n" +
 	"\n" +
 	"memory_mib\x18\x06 \x01(\x04R\tmemoryMib\x12\x1b\n" +

@@ -210,6 +210,38 @@ func TestReplayOfServices(t *testing.T) {
 	l.expectReplay(&replayRequest{Since: hoursIn(5.001), RemoveNodes: []string{"n"}}, "shop 0/0/0 0.0h 2", "shop 0/1/0 1.0h 0")
 }
 
+// The only node is down for an hour. The replacement of a service waits from the start, and that of a VM from its fence.
+func TestReplayOfAFailure(t *testing.T) {
+	l := newReplayLab(t)
+	setStatus := func(status berthv1.Node_Status) {
+		n := hostWith("n", "n1", 4)
+		n.Status = status
+		l.write(func(tx *state.Tx) { tx.PutNode(n) })
+	}
+	lose := func(a *berthv1.Alloc) { a.Desired, a.Status = berthv1.Alloc_stop, berthv1.Alloc_lost }
+	l.ask("shop", "web", 1, 2, asService)
+	l.ask("lab", "vm", 1, 2, asService, func(j *berthv1.Job) { j.Groups[0].Stateful = &berthv1.Stateful{} })
+	web, vm := l.start("shop", "web", 0, 2), l.start("lab", "vm", 0, 2)
+	l.pass(1)
+	setStatus(berthv1.Node_down)
+	l.pass(0.02)
+	l.change(web, lose)
+	l.pass(0.18)
+	l.change(vm, lose)
+	l.pass(0.8)
+	setStatus(berthv1.Node_ready)
+	l.start("shop", "web", 0, 2)
+	l.start("lab", "vm", 0, 2)
+	l.pass(1)
+	l.expectReplay(&replayRequest{}, "lab 1/0/0 0.8h 4, shop 2/0/0 0.5h 4")
+	r, err := l.ReplayHistory(as("viewer"), &replayRequest{Until: timestamppb.New(l.now)})
+	for _, o := range []*berthv1.ReplayOutcome{r.GetRecorded(), r.GetUnchanged()} {
+		if use := o.GetTotal().GetCpuUtilization(); err != nil || use < 0.99 || use > 1.001 {
+			t.Errorf("the use of the CPUs is %.3f (%v), want 1", use, err)
+		}
+	}
+}
+
 func TestReplayTellsNamesakesApart(t *testing.T) {
 	l := newReplayLab(t)
 	for _, id := range []string{"3", "4"} {

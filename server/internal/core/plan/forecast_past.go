@@ -52,7 +52,7 @@ func (p *PastJobs) Add(view *state.View, spec *berthv1.Job, group *berthv1.Group
 		j.Shape = p.shapes[shape]
 	}
 	j.Fixed = bounded(group) && scheduler.MaxUnavailable(group, 1<<20) == 0
-	j.LostAfter = reconcile.PatienceOf(group)
+	j.LostAfter, j.Replaced = reconcile.PatienceOf(spec, group), spec.ReplacedAtOnce(group)
 	return j
 }
 

@@ -15,10 +15,11 @@ func (a amount) minus(b amount) amount {
 	return amount{a.cpuMilli - min(a.cpuMilli, b.cpuMilli), a.memoryMiB - min(a.memoryMiB, b.memoryMiB), a.gpuMilli - min(a.gpuMilli, b.gpuMilli)}
 }
 
-// holding is an amount that a project held in a period.
+// holding is an amount that a project held on a node in a period.
 type holding struct {
 	amount
 	project    project
+	node       uint64
 	start, end int64
 }
 
@@ -28,7 +29,6 @@ type allocation struct {
 	// unit is nil once the unit has continued in another allocation.
 	unit  *unit
 	group string
-	node  uint64
 	local bool
 }
 
@@ -57,9 +57,11 @@ func (w *workload) grant(g *berthv1.SchedulingTrace_Grants, i int, start int64) 
 	if u.running == 0 {
 		u.submit, u.spec, u.attempts = min(u.submit, start), r.spec, append(u.attempts, attempt{start: start, end: never})
 	}
-	a := &allocation{holding: holding{size, r.project, start, never}, unit: u, group: g.GetGroup(), node: g.GetNodes()[i], local: g.GetLocalData()}
+	a := &allocation{holding: holding{size, r.project, g.GetNodes()[i], start, never}, unit: u, group: g.GetGroup(), local: g.GetLocalData()}
 	u.allocs, w.held, w.live[g.GetAllocs()[i]] = append(u.allocs, a), append(w.held, a), a
-	u.running++
+	if u.running++; !a.local && a.node != unknownNode && r.spec.ReplacedAtOnce(r.spec.GroupNamed(a.group)) {
+		w.replaceable[a.node] = append(w.replaceable[a.node], a)
+	}
 }
 
 // unitFor returns the unit that a new allocation belongs to.
@@ -74,8 +76,8 @@ func (w *workload) unitFor(r *run, key slot, start int64) *unit {
 		last := &u.attempts[len(u.attempts)-1]
 		last.end, last.interrupted = start, true
 		return u
-	case u.running > 0: // a service's replacement, which is needed as soon as the old instance's node is down
-		if down, ok := w.downSince[u.allocs[len(u.allocs)-1].node]; ok {
+	case u.running > 0: // a replacement that addReplacements has missed, as in a baseline
+		if down, ok := w.outages.downSince(u.allocs[len(u.allocs)-1].node); ok {
 			next := w.addUnit(r, key, min(max(down, u.submit), start))
 			next.restarts = true
 			return next

@@ -65,7 +65,7 @@ func (c *change) apply(s *scenario) (*scenario, error) {
 		}
 		each(found, func(n *berthv1.Node) { removed[recorder.HashNode(n.GetId())] = true })
 	}
-	next := &scenario{period: s.period, batches: slices.Clone(s.batches), changes: slices.Clone(s.changes), otherNodes: changesNodes}
+	next := &scenario{period: s.period, batches: slices.Clone(s.batches), changes: slices.Clone(s.changes), outages: s.outages, otherNodes: changesNodes}
 	for i, original := range s.changes {
 		if original.Put == nil {
 			continue

@@ -34,6 +34,18 @@ func newRowOrder(projects map[project]bool, view *state.View) rowOrder {
 type tally struct {
 	row   *berthv1.ReplayRow
 	waits []time.Duration
+	// charged is all that was held, and used the part on nodes that were up.
+	charged, used resourceHours
+}
+
+// resourceHours is an amount that was held for some time.
+type resourceHours struct{ cpus, memoryGiB, gpus float64 }
+
+func (r *resourceHours) add(a amount, ns int64) {
+	hours := time.Duration(ns).Hours()
+	r.cpus += hours * float64(a.cpuMilli) / 1000
+	r.memoryGiB += hours * float64(a.memoryMiB) / 1024
+	r.gpus += hours * float64(a.gpuMilli) / 1000
 }
 
 // measure returns the outcome of a timeline.
@@ -56,12 +68,14 @@ func (s *scenario) measure(t *timeline, order rowOrder) *berthv1.ReplayOutcome {
 		}
 	}
 	for _, h := range t.held {
-		hours := time.Duration(s.overlap(h.start, h.end)).Hours()
-		chart.used.add(h.start, h.end, h.amount)
-		for _, row := range []*berthv1.ReplayRow{total.row, byProject[h.project].row} {
-			row.CpuHours += hours * float64(h.cpuMilli) / 1000
-			row.MemoryGibHours += hours * float64(h.memoryMiB) / 1024
-			row.GpuHours += hours * float64(h.gpuMilli) / 1000
+		var up int64
+		for _, part := range s.outages.whileUp(h) {
+			chart.used.add(part.since, part.until, h.amount)
+			up += s.overlap(part.since, part.until)
+		}
+		for _, sum := range []*tally{total, byProject[h.project]} {
+			sum.charged.add(h.amount, s.overlap(h.start, h.end))
+			sum.used.add(h.amount, up)
 		}
 	}
 	total.finish(chart.capacity)
@@ -188,9 +202,10 @@ func (t *tally) finish(capacity *amounts) {
 	}
 	r := t.row
 	r.MeanWait, r.P90Wait = durationpb.New(mean), durationpb.New(p90)
-	r.CpuUtilization = fraction(r.GetCpuHours(), capacity.cpu.hours()/1000)
-	r.MemoryUtilization = fraction(r.GetMemoryGibHours(), capacity.memory.hours()/1024)
-	r.GpuUtilization = fraction(r.GetGpuHours(), capacity.gpu.hours()/1000)
+	r.CpuHours, r.MemoryGibHours, r.GpuHours = t.charged.cpus, t.charged.memoryGiB, t.charged.gpus
+	r.CpuUtilization = fraction(t.used.cpus, capacity.cpu.hours()/1000)
+	r.MemoryUtilization = fraction(t.used.memoryGiB, capacity.memory.hours()/1024)
+	r.GpuUtilization = fraction(t.used.gpus, capacity.gpu.hours()/1000)
 }
 
 func fraction(part, whole float64) *float64 {

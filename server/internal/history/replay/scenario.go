@@ -19,6 +19,7 @@ type scenario struct {
 	period
 	batches []*batch
 	changes []simulator.Change
+	outages outages
 	// otherNodes is set if nodes have been added or removed.
 	otherNodes bool
 }
@@ -53,7 +54,7 @@ func (b *batch) maxParallel() int {
 
 // scenario returns the period as it was.
 func (w *workload) scenario() (*scenario, error) {
-	s, byKey := &scenario{period: w.period, changes: w.changes}, map[batchKey]*batch{}
+	s, byKey := &scenario{period: w.period, changes: w.changes, outages: w.outages}, map[batchKey]*batch{}
 	for _, u := range w.units {
 		if u.dropped || u.end <= max(w.since, u.submit) || u.submit >= w.until {
 			continue

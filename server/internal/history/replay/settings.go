@@ -2,7 +2,6 @@ package replay
 
 import (
 	"slices"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -12,9 +11,6 @@ import (
 	"github.com/berthd/berth/server/internal/core/state"
 	"github.com/berthd/berth/server/internal/history/recorder"
 )
-
-// heartbeatTimeout is how long a node is silent until it is marked down, with the default timing.
-const heartbeatTimeout = 4500 * time.Millisecond
 
 type settings = berthv1.SchedulingTrace_Settings
 
@@ -28,7 +24,7 @@ func (w *workload) advance(t int64) {
 	if w.now = max(w.now, t); w.now > w.since && w.changes == nil {
 		all := recorder.SettingsOf(w.settings.View())
 		for _, n := range all.GetNodes() { // they are copies
-			if down, ok := w.downSince[recorder.HashNode(n.GetId())]; ok {
+			if down, ok := w.outages.downSince(recorder.HashNode(n.GetId())); ok {
 				n.StatusTime = timestamppb.New(timeOf(down))
 			}
 		}
@@ -48,20 +44,6 @@ func (w *workload) applySettings(put, deleted *settings) {
 	}
 	if w.changes != nil {
 		w.changes = append(w.changes, simulator.Change{Time: timeOf(w.now), Put: put, Deleted: deleted})
-	}
-}
-
-// followOutage notes when a node is marked down. It has been silent for the timeout of its heartbeats, or since its last exit.
-func (w *workload) followOutage(n *berthv1.Node) {
-	node := recorder.HashNode(n.GetId())
-	switch _, wasDown := w.downSince[node]; {
-	case n.GetStatus() != berthv1.Node_down:
-		delete(w.downSince, node)
-	case !wasDown:
-		if w.downSince[node] = w.now; w.changes != nil {
-			silent := max(w.now-int64(heartbeatTimeout), w.lastExit[node]+1)
-			w.changes = append(w.changes, simulator.Change{Time: timeOf(min(silent, w.now-1)), Silent: n.GetId()})
-		}
 	}
 }
 

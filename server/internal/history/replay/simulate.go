@@ -57,24 +57,25 @@ func (s *scenario) simulate(ctx context.Context, past *queuepolicy.PastUse) (*ti
 			t.invalid++
 		}
 	}
-	holdings := map[[2]int]int{} // the index in t.held of each running instance
+	holdings := map[[2]int][]int{} // the indexes in t.held of each running instance or gang
 	cfg.Stopped = func(stop simulator.Stop) {
 		key := [2]int{stop.Job, stop.Instance}
-		if i, runs := holdings[key]; runs { // not after the first member of a gang
+		for _, i := range holdings[key] { // none after the first member of a gang
 			all := t.attempts[stop.Job][stop.Instance]
 			all[len(all)-1].end, all[len(all)-1].interrupted, t.held[i].end = stop.Time.UnixNano(), stop.Interrupted, stop.Time.UnixNano()
-			delete(holdings, key)
 		}
+		delete(holdings, key)
 	}
 	return t, simulator.Run(ctx, cfg, func(start simulator.Start) bool {
-		h := holding{project: s.batches[start.Job].run.project, start: start.Time.UnixNano(), end: never}
+		key, now := [2]int{start.Job, start.Instance}, start.Time.UnixNano()
 		for _, p := range start.Placements {
 			totals := usage.TotalsOf(p.Assignment)
-			h.amount = amount{h.cpuMilli + totals.GetCpuMilli(), h.memoryMiB + totals.GetMemoryMib(), h.gpuMilli + totals.GetGpuMilli()}
+			size := amount{totals.GetCpuMilli(), totals.GetMemoryMib() + p.Assignment.OvercommittedMiB(), totals.GetGpuMilli()}
+			holdings[key] = append(holdings[key], len(t.held))
+			t.held = append(t.held, holding{size, s.batches[start.Job].run.project, recorder.HashNode(p.NodeID), now, never})
 		}
 		attempts := &t.attempts[start.Job][start.Instance]
-		*attempts = append(*attempts, attempt{start: h.start, end: never})
-		holdings[[2]int{start.Job, start.Instance}], t.held = len(t.held), append(t.held, h)
+		*attempts = append(*attempts, attempt{start: now, end: never})
 		return true
 	})
 }
@@ -95,7 +96,7 @@ func (s *scenario) config() simulator.Config {
 		}
 		j := jobs.Add(b.run.view, spec, group, nodes[b.node])
 		j.User, j.Submit, j.Instances, j.Checkpoints = b.run.user, time.Unix(0, b.submit), b.instances, group.GetCheckpoint() != nil
-		j.Restarts = len(b.units) > 0 && b.units[0].restarts && b.submit > s.since
+		j.Restarts, j.LostAfter = len(b.units) > 0 && b.units[0].restarts && b.submit > s.since, s.patienceOf(b, j.LostAfter)
 		j.After = slices.DeleteFunc(slices.Clone(b.after), func(i int) bool { return len(s.batches[i].units) == 0 })
 		j.Count, j.Backlog, j.MaxParallel = b.maxParallel(), len(b.units)-b.maxParallel(), int(group.GetMaxParallel())
 	}

@@ -31,8 +31,11 @@ type workload struct {
 	live map[uint64]*allocation
 	held []*allocation
 
-	// lastExit has the time of the last exit that each node reported, and downSince that at which it was marked down.
-	lastExit, downSince map[uint64]int64
+	// lastExit has the time of the last exit that each node reported.
+	lastExit map[uint64]int64
+	outages  outages
+	// replaceable lists by node the allocations that are replaced as soon as it is down. Some may have ended.
+	replaceable map[uint64][]*allocation
 
 	jobs, bytes, bestEffort int
 	warnings                []string
@@ -101,7 +104,7 @@ func (u *unit) waits() bool { return u != nil && u.end == never && u.running == 
 func newWorkload(p period) *workload {
 	store := newSettingsStore()
 	return &workload{
-		period: p, settings: store, view: store.View(), lastExit: map[uint64]int64{}, downSince: map[uint64]int64{},
+		period: p, settings: store, view: store.View(), lastExit: map[uint64]int64{}, outages: outages{}, replaceable: map[uint64][]*allocation{},
 		projects: map[project]bool{}, groups: map[string]*berthv1.Group{}, runs: map[jobKey]*run{}, live: map[uint64]*allocation{},
 	}
 }

@@ -37,13 +37,15 @@ type nodeWait struct {
 // Canonical jobs always have an on_disconnect block, so its presence shows nothing.
 func (g *group) hasLostAfter() bool { return g.spec.GetOnDisconnect().GetLostAfter() != nil }
 
-// PatienceOf returns how long an instance of a group usually waits for a node that is down, until it is lost or replaced.
-// The replacement of a service under the default policy comes earlier, and is in addition to the instance.
-func PatienceOf(g *berthv1.Group) time.Duration {
+// PatienceOf returns how long an instance of a group usually waits for a node that is down, until it is lost or a
+// successor takes its place.
+func PatienceOf(job *berthv1.Job, g *berthv1.Group) time.Duration {
 	switch policy := g.GetOnDisconnect(); {
+	case policy.GetLostAfter() == nil && g.GetStateful() != nil:
+		return disconnectMargin
 	case policy.GetLostAfter() == nil:
 		return outageGrace
-	case policy.Replace == nil || policy.GetReplace():
+	case policy.Replaces() && job.GetType() != berthv1.Job_service:
 		return 0
 	default:
 		return policy.GetLostAfter().AsDuration()
@@ -53,7 +55,7 @@ func PatienceOf(g *berthv1.Group) time.Duration {
 // waitFor returns how an allocation on an unreachable node waits.
 func (r *reconciler) waitFor(g *group, a *berthv1.Alloc) nodeWait {
 	node, policy := r.Node(a.GetNodeId()), g.spec.GetOnDisconnect()
-	down, replace := node.GetStatusTime().AsTime(), policy == nil || policy.Replace == nil || policy.GetReplace()
+	down, replace := node.GetStatusTime().AsTime(), policy.Replaces()
 	switch lostAfter := policy.GetLostAfter().AsDuration(); {
 	case node == nil, g.hasLostAfter() && lostAfter <= 0:
 		return nodeWait{}
