@@ -68,7 +68,7 @@ func TestBatchJobNeedsTheMarginOnceLimitsForbidPreemption(t *testing.T) {
 	p := newPool(t, 3, 4, true)
 	p.run(newJob("web", 8, 1000))
 	p.update(func(tx *state.Tx) {
-		tx.PutResource(&berthv1.Resource{Kind: securitykind.Limits.Name, Name: "default", Spec: resource.Encode(&berthv1.Limits{Preempt: new(false)})})
+		tx.PutResource(&berthv1.Resource{Kind: securitykind.Limits.Name, Namespace: "default", Name: "default", Spec: resource.Encode(&berthv1.Limits{Preempt: new(false)})})
 	})
 	if got := p.admit(t.Context(), newJob("new", 1, 1000, batchAt(10))); !strings.HasPrefix(got, "refused") {
 		t.Errorf("a batch job that no service may preempt: %s", got)
