@@ -2,9 +2,19 @@
 import { expect, test } from "@playwright/test";
 import { wordCommands } from "../src/components/commands";
 import { describeError, figuresOf, formatWait } from "../src/history/replay";
-import { byRack, byResult, describeCounts, describeRoom, linesOf, worstOf } from "../src/pages/capacity/failures";
+import {
+  byRack,
+  byResult,
+  describeCounts,
+  describeRoom,
+  linesOf,
+  marginProblems,
+  worstOf,
+} from "../src/pages/capacity/failures";
 import { usesByOthers } from "../src/pages/job/serviceNames";
+import { awakeFleet } from "../src/pages/node/awake";
 import { energyFacts } from "../src/pages/node/energy";
+import { totalsOf } from "../src/pages/node/places";
 import { describeMemory } from "../src/pages/vm/memory";
 
 const impact = (summary, verdict = "fails", reason = "") => ({ summary, verdict, reason });
@@ -45,6 +55,32 @@ test("an unknown result is neither a loss nor a guarantee", () => {
   expect(describeRoom({ fits: 2, fits_with_margin: 0 }).withMargin).toBe("0");
   expect(energyFacts({ unmeasured_hours: 2 })["Energy saved"]).toBe("unknown for 2 host-hours without measurements");
   expect(energyFacts({ saved_watt_hours: 1500, measured_hours: 10 })["Energy saved"]).toBe("1.5 kWh in 10 host-hours");
+});
+
+test("only the failure check's problems reload the overview's report", () => {
+  const problem = (id, check) => ({ id, check, cause: `cause of ${id}` });
+  expect(marginProblems([problem("b", "failover"), problem("c", "down"), problem("a", "failover")])).toEqual([
+    "a",
+    "b",
+  ]);
+});
+
+test("the fleet's totals omit the nodes that are asleep", () => {
+  const capacity = (cpus) => ({ cpu_milli: String(cpus * 1000) });
+  const range = (first_name, first_id) => ({ first_name, first_id, nodes: 2, capacity: capacity(8) });
+  const node = (name, id, status = "asleep") => ({ name, id, status, capacity: capacity(4) });
+  const fleet = { capacity: capacity(24), ranges: [range("a", "1"), range("b", "5"), range("d", "2")] };
+  const nodes = [node("b", "4"), node("b", "5"), node("c", "0"), node("d", "2", "ready")];
+  const awake = awakeFleet(fleet, nodes);
+  expect(awake.capacity.cpu_milli).toBe("12000");
+  expect(awake.ranges.map((r) => `${r.asleep}: ${r.capacity.cpu_milli}`)).toEqual(["1: 4000", "2: 0", "0: 8000"]);
+  expect(awakeFleet({ capacity: capacity(2), ranges: [] }, nodes).capacity.cpu_milli).toBe("0");
+});
+
+test("the GPUs of a sleeping node are neither free nor used", () => {
+  const node = (rest) => ({ gpus: 8, free_gpus: 8, jobs: [], ...rest });
+  const nodes = [node({ available: true }), node({ asleep: true }), node({ asleep: false })];
+  expect(totalsOf(nodes)).toEqual({ gpus: 16, free: 8, asleep: 1, jobs: 0 });
 });
 
 test("a replay compares the change's effect with its own error", () => {

@@ -112,13 +112,15 @@ interface Props<T> {
   children: (data: T) => ReactNode;
 }
 
+/** isGone reports whether an error means that earlier data must no longer be shown. */
+export const isGone = (error: unknown) => ["not_found", "denied", "invalid"].includes(kindOf(error) ?? "");
+
 /** Load shows a query's data, or its loading or error state. Data stays visible during an outage. */
 export function Load<T>({ query: { data, error }, children }: Props<T>) {
-  const gone = ["not_found", "denied", "invalid"].includes(kindOf(error) ?? "");
   return (
     <>
       <ErrorBox error={error} />
-      {data === undefined ? !error && <Loading /> : !gone && children(data)}
+      {data === undefined ? !error && <Loading /> : !isGone(error) && children(data)}
     </>
   );
 }

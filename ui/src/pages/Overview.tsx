@@ -1,15 +1,16 @@
 import { Link } from "wouter";
 import { polled, useQuery } from "../api/client";
 import type { Api } from "../api/types";
-import { useCan } from "../auth/session";
+import { seesCluster, useCan } from "../auth/session";
 import { Badge, Card, Meter, Page, toneOf } from "../components/layout";
-import { Empty, Load } from "../components/Load";
+import { Empty, ErrorBox, Load, Loading } from "../components/Load";
 import { byId, Table } from "../components/Table";
-import { count, num, percent, plural, ratio, resources } from "../format";
+import { count, num, percent, plural, ratio, resources, sum } from "../format";
 import { jobUrl, nodeUrl, useParam } from "../routes";
-import { CapacityLine } from "./capacity/Capacity";
+import { CapacityLine } from "./capacity/CapacityLine";
 import { states } from "./job/Health";
 import { healthOptions } from "./job/Jobs";
+import { awakeFleet, type AwakeFleet } from "./node/awake";
 import { Problems } from "./Problems";
 import { Setup } from "./Setup";
 
@@ -21,12 +22,11 @@ export function Overview() {
     <Page title="Overview">
       <Setup />
       <Problems />
-      {useCan()("read", "*") && <CapacityLine />}
+      {seesCluster(useCan()) && <CapacityLine />}
       <Load query={fleet}>
         {(data) => (
           <>
-            <Capacity fleet={data} />
-            <HeatMap fleet={data} />
+            <Usage fleet={data} />
             <JobStates fleet={data} />
             <Waiting />
           </>
@@ -37,15 +37,32 @@ export function Overview() {
   );
 }
 
-function Capacity({ fleet }: { fleet: Fleet }) {
+function Usage({ fleet }: { fleet: Fleet }) {
+  const params = { query: { filter: 'eligibility == "ineligible" or status == "asleep"', page_size: 10_000 } };
+  const { data, error } = useQuery("get", "/v1/fleet/nodes", { params }, healthOptions);
+  // Without the list, the totals would include the nodes that are asleep.
+  if (!data && fleet.nodes.asleep) return error ? <ErrorBox error={error} /> : <Loading />;
+  const closed = data?.nodes ?? [];
+  const awake = awakeFleet(fleet, closed);
+  return (
+    <>
+      <Capacity fleet={awake} />
+      <HeatMap fleet={awake} closed={closed} />
+    </>
+  );
+}
+
+function Capacity({ fleet }: { fleet: AwakeFleet }) {
   return (
     <div className="tiles">
       {resources.map(({ key, name, format, unit }) => {
-        const [used, total] = [fleet.allocated?.[key], fleet.capacity?.[key]];
+        const [used, total] = [fleet.allocated?.[key], fleet.capacity[key]];
+        const asleep = sum(fleet.asleep, (n) => n.capacity?.[key]);
         return (
           <Card key={key} title={name}>
             <strong className="figure">{num(total) > 0 ? percent(ratio(used, total)) : "None"}</strong>
             <Meter used={used} total={total} label={`${format(used)} of ${format(total)} ${unit} allocated`} />
+            {asleep > 0 && <small>{`${format(asleep)} more ${unit} on nodes that are asleep`}</small>}
           </Card>
         );
       })}
@@ -53,10 +70,9 @@ function Capacity({ fleet }: { fleet: Fleet }) {
   );
 }
 
-const closedState = (n: Api<"NodeSummary">) =>
-  n.status === "asleep" ? "asleep" : n.draining ? "draining" : "ineligible";
+const closedState = (n: Api<"NodeSummary">) => (n.draining ? "draining" : "ineligible");
 
-function HeatMap({ fleet }: { fleet: Fleet }) {
+function HeatMap({ fleet, closed }: { fleet: AwakeFleet; closed: Api<"NodeSummary">[] }) {
   const [chosen, choose] = useParam("resource", "CPU");
   const { key } = resources.find((r) => r.name === chosen) ?? resources[0];
   const buttons = resources.map(({ name }) => (
@@ -65,9 +81,7 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
     </button>
   ));
   const statuses = Object.entries(fleet.nodes).map(([status, n]) => `${count(n)} ${status}`);
-  const params = { query: { filter: 'eligibility == "ineligible" or status == "asleep"', page_size: 10_000 } };
-  const closed = useQuery("get", "/v1/fleet/nodes", { params }, healthOptions).data?.nodes ?? [];
-  const ineligible = closed.filter((n) => n.status !== "asleep").length;
+  const ineligible = closed.length - fleet.asleep.length;
   const perTile = fleet.ranges[0]?.nodes ?? 0;
   const named = fleet.ranges.length <= 48 && perTile === 1; // these tiles stay pale enough for their text
   return (
@@ -75,11 +89,12 @@ function HeatMap({ fleet }: { fleet: Fleet }) {
       {perTile === 0 && <Empty>No node has joined. Start an agent with berth cluster join.</Empty>}
       <div className={named ? "heat named" : "heat"}>
         {fleet.ranges.map((range) => {
-          const load = ratio(range.allocated?.[key], range.capacity?.[key]);
-          const absent = num(range.capacity?.[key]) === 0;
+          const load = ratio(range.allocated?.[key], range.capacity[key]);
+          const absent = num(range.capacity[key]) === 0;
           const name = range.nodes > 1 ? `${range.first_name} to ${range.last_name}` : range.first_name;
           const own = range.nodes === 1 && closed.find((n) => n.id === range.first_id);
-          const state = own ? closedState(own) : absent ? "none" : percent(load);
+          const use = (absent ? "none" : percent(load)) + (range.asleep ? `, ${range.asleep} asleep` : "");
+          const state = range.asleep === range.nodes ? "asleep" : own ? closedState(own) : use;
           const label = `${name}: ${named && range.unreachable ? "unreachable" : state}${!named && range.unreachable ? `, ${range.unreachable} unreachable` : ""}`;
           const href =
             range.nodes > 1 ? `/nodes?${new URLSearchParams({ from: range.first_name })}` : nodeUrl(range.first_id);

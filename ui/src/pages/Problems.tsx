@@ -62,12 +62,17 @@ export const ProblemsPage = () => (
   </Page>
 );
 
-/** Problems lists what `berth health` does, for one namespace or for all that the user can read. */
-export function Problems({ namespace = "*" }: { namespace?: string }) {
+/** useProblems polls the health report. */
+export function useProblems(namespace: string) {
   // Without a leader, only a stale read is answered.
   const server = useQuery("get", "/v1/health", {}, { ...polled(5000), retry: false });
   const stale = server.isError || server.data?.healthy === false;
-  const query = useQuery("get", "/v1/problems", { params: { query: { namespace, stale } } }, polled(5000));
+  return useQuery("get", "/v1/problems", { params: { query: { namespace, stale } } }, polled(5000));
+}
+
+/** Problems lists what `berth health` does, for one namespace or for all that the user can read. */
+export function Problems({ namespace = "*" }: { namespace?: string }) {
+  const query = useProblems(namespace);
   const hrefOf = useObjectUrl();
   const actions = (
     <>

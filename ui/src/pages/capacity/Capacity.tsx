@@ -1,47 +1,22 @@
 import { Fragment } from "react";
 import { Link, useSearchParams } from "wouter";
 import { polled, useQuery } from "../../api/client";
-import type { Api } from "../../api/types";
 import { seesCluster, useCan } from "../../auth/session";
 import { Card, Page } from "../../components/layout";
 import { Search, useNamespace } from "../../components/lists";
-import { Empty, Load } from "../../components/Load";
+import { Empty, isGone, Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { count, time } from "../../format";
 import { useParam } from "../../routes";
 import "./capacity.css";
 import { FailureDetails } from "./FailureDetails";
-import { byRack, byResult, describeCounts, linesOf, totalOf, verdicts, worstOf, type Failure } from "./failures";
+import { byRack, byResult, linesOf, summaryOf, toneOf, totalOf, verdicts, type Failure, type Report } from "./failures";
 import { Headroom } from "./Headroom";
-
-type Report = Api<"CapacityReport">;
-
-const useReport = (namespace: string, interval: number) =>
-  useQuery("get", "/v1/capacity", { params: { query: { namespace } } }, polled(interval));
-
-const summaryOf = ({ hosts, racks }: Report) =>
-  `${describeCounts(hosts, "host")} ${describeCounts(racks, "rack")}`.trim();
-
-const toneOf = ({ hosts, racks }: Report) => verdicts[worstOf(hosts, racks)].tone;
-
-/** CapacityLine is the failure check in one line. The Capacity page shows its errors. */
-export function CapacityLine() {
-  const { data, error } = useReport("*", 30_000);
-  const summary = error ? "The failure check has no current result." : data && summaryOf(data);
-  if (!summary) return null;
-  return (
-    <div className={`notice ${data && !error ? toneOf(data) : ""}`}>
-      <p>
-        {summary} <Link href="/capacity?namespace=*">Show the capacity</Link>
-      </p>
-    </div>
-  );
-}
 
 /** Capacity shows what would not come back if a host or a rack failed, and how many more VMs fit. */
 export function Capacity() {
   const namespace = useNamespace();
-  const query = useReport(namespace, 5000);
+  const query = useQuery("get", "/v1/capacity", { params: { query: { namespace } } }, polled(5000));
   const [[host], [rack]] = [useParam("host"), useParam("rack")];
   const [domain, name] = host ? ["host" as const, host] : ["rack" as const, rack];
   const listed = query.data?.failures.find((f) => f.domain === domain && f.name === name);
@@ -61,7 +36,7 @@ export function Capacity() {
         )}
       </Load>
       <Headroom />
-      {query.data && query.data.failures.length > 0 && <Failures report={query.data} />}
+      {query.data && !isGone(query.error) && query.data.failures.length > 0 && <Failures report={query.data} />}
     </Page>
   );
 }
@@ -71,7 +46,7 @@ function Summary({ report, namespace, failed }: { report: Report; namespace: str
     return <Empty>{report.cluster ? "No host is ready." : "No host runs work that you can see here."}</Empty>;
   const work = namespace === "*" ? "your namespaces" : `namespace ${namespace}`;
   return (
-    <div className={`notice ${toneOf(report)}`} role="status" aria-label="Result">
+    <div className={`notice ${failed ? "" : toneOf(report)}`} role="status" aria-label="Result">
       <strong>{summaryOf(report)}</strong>
       <small>
         {!report.cluster && `This covers only the work of ${work}, and the hosts that it depends on. `}

@@ -2,8 +2,9 @@
 import type { Api } from "../../api/types";
 import { count, plural } from "../../format";
 
+export type Report = Api<"CapacityReport">;
 export type Failure = Api<"FailureOutcome">;
-export type Verdict = Failure["verdict"];
+type Verdict = Failure["verdict"];
 type Counts = Api<"FailureCounts"> | undefined;
 
 export const verdicts = {
@@ -29,6 +30,15 @@ export function describeCounts(counts: Counts, noun: string): string {
   ];
   return sentences.filter(Boolean).join(" ");
 }
+
+export const summaryOf = ({ hosts, racks }: Report) =>
+  `${describeCounts(hosts, "host")} ${describeCounts(racks, "rack")}`.trim();
+
+export const toneOf = ({ hosts, racks }: Report) => verdicts[worstOf(hosts, racks)].tone;
+
+/** marginProblems returns the sorted IDs of the health problems that the failure check has raised. */
+export const marginProblems = (problems: Api<"HealthProblem">[]) =>
+  problems.flatMap((p) => (p.check === "failover" ? p.id : [])).sort();
 
 const maxLines = 3;
 

@@ -1,6 +1,7 @@
 import type { Api } from "../../api/types";
 
-export type PlacedNode = Api<"TopologyNode">;
+/** PlacedNode has `asleep` only if the user can see the status of nodes. */
+export type PlacedNode = Api<"TopologyNode"> & { asleep?: boolean };
 
 /** levels are the levels of the network with their titles, from the largest domain to the smallest. */
 const levels = [
@@ -33,11 +34,15 @@ export function placeTree(nodes: PlacedNode[], below: readonly (typeof levels)[n
   }));
 }
 
-/** totalsOf counts the GPUs and jobs of nodes. The GPUs of an unavailable node are not free. */
+/**
+ * totalsOf counts the GPUs and jobs of nodes. The GPUs of an unavailable node are not free, and those of a
+ * sleeping node are not counted.
+ */
 export function totalsOf(nodes: PlacedNode[]) {
   return {
-    gpus: nodes.reduce((total, n) => total + n.gpus, 0),
+    gpus: nodes.reduce((total, n) => total + (n.asleep ? 0 : n.gpus), 0),
     free: nodes.reduce((total, n) => total + (n.available ? n.free_gpus : 0), 0),
+    asleep: nodes.filter((n) => n.asleep).length,
     jobs: new Set(nodes.flatMap((n) => n.jobs)).size,
   };
 }
