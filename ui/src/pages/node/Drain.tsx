@@ -77,8 +77,13 @@ function Prediction({ id }: { id: string }) {
         </>
       ) : !data ? (
         <p className="notice">Checking whether all work can move…</p>
-      ) : data.warnings.length > 0 ? (
-        <Warnings warnings={data.warnings} />
+      ) : data.blocked || data.warnings.length > 0 ? (
+        <>
+          <Warnings warnings={data.warnings} />
+          {data.blocked && (
+            <p>An instance of a service cannot move now. The drain will wait for it until its deadline.</p>
+          )}
+        </>
       ) : (
         <p className="notice good">All work can move, and the drain ends no failure margin.</p>
       )}
