@@ -210,26 +210,28 @@ func TestReplayOfServices(t *testing.T) {
 	l.expectReplay(&replayRequest{Since: hoursIn(5.001), RemoveNodes: []string{"n"}}, "shop 0/0/0 0.0h 2", "shop 0/1/0 1.0h 0")
 }
 
+// setStatus changes the status of n1.
+func (l *lab) setStatus(status berthv1.Node_Status) {
+	n := hostWith("n", "n1", 4)
+	n.Status = status
+	l.write(func(tx *state.Tx) { tx.PutNode(n) })
+}
+
 // The only node is down for an hour. The replacement of a service waits from the start, and that of a VM from its fence.
 func TestReplayOfAFailure(t *testing.T) {
 	l := newReplayLab(t)
-	setStatus := func(status berthv1.Node_Status) {
-		n := hostWith("n", "n1", 4)
-		n.Status = status
-		l.write(func(tx *state.Tx) { tx.PutNode(n) })
-	}
 	lose := func(a *berthv1.Alloc) { a.Desired, a.Status = berthv1.Alloc_stop, berthv1.Alloc_lost }
 	l.ask("shop", "web", 1, 2, asService)
 	l.ask("lab", "vm", 1, 2, asService, func(j *berthv1.Job) { j.Groups[0].Stateful = &berthv1.Stateful{} })
 	web, vm := l.start("shop", "web", 0, 2), l.start("lab", "vm", 0, 2)
 	l.pass(1)
-	setStatus(berthv1.Node_down)
+	l.setStatus(berthv1.Node_down)
 	l.pass(0.02)
 	l.change(web, lose)
 	l.pass(0.18)
 	l.change(vm, lose)
 	l.pass(0.8)
-	setStatus(berthv1.Node_ready)
+	l.setStatus(berthv1.Node_ready)
 	l.start("shop", "web", 0, 2)
 	l.start("lab", "vm", 0, 2)
 	l.pass(1)
@@ -240,6 +242,26 @@ func TestReplayOfAFailure(t *testing.T) {
 			t.Errorf("the use of the CPUs is %.3f (%v), want 1", use, err)
 		}
 	}
+}
+
+// The original continues after a brief outage, so its later successor has not waited since the replacement was stopped.
+func TestReplayOfABriefOutage(t *testing.T) {
+	l := newReplayLab(t)
+	stop := func(a *berthv1.Alloc) { a.Desired, a.Status = berthv1.Alloc_stop, berthv1.Alloc_complete }
+	l.write(func(tx *state.Tx) { tx.PutNode(hostWith("spare", "n2", 4)) })
+	l.ask("shop", "web", 1, 2, asService)
+	original := l.start("shop", "web", 0, 2)
+	l.pass(1)
+	l.setStatus(berthv1.Node_down)
+	replacement := l.start("shop", "web", 0, 2)
+	l.pass(0.005)
+	l.setStatus(berthv1.Node_ready)
+	l.change(replacement, stop)
+	l.pass(2)
+	l.start("shop", "web", 0, 2)
+	l.change(original, stop)
+	l.pass(1)
+	l.expectReplay(&replayRequest{}, "shop 1/0/0 0.0h 8")
 }
 
 func TestReplayTellsNamesakesApart(t *testing.T) {

@@ -79,7 +79,7 @@ func (w *workload) unitFor(r *run, key slot, start int64) *unit {
 	case u.running > 0: // a replacement that addReplacements has missed, as in a baseline
 		if down, ok := w.outages.downSince(u.allocs[len(u.allocs)-1].node); ok {
 			next := w.addUnit(r, key, min(max(down, u.submit), start))
-			next.restarts = true
+			next.replaces = u
 			return next
 		}
 	case !u.finished || !endless(r.spec): // a replacement, or the retry of a failed batch job
@@ -118,6 +118,8 @@ func (w *workload) release(hash uint64, cause berthv1.SchedulingTrace_Releases_C
 	case r.slots[u.slot] != u: // it has been replaced, or its run is over
 	case perNode(r.spec) || u.index >= wanted(r.spec, r.spec.GroupNamed(u.group)):
 		delete(r.slots, u.slot)
+	case cause == berthv1.SchedulingTrace_Releases_stopped && u.replaces != nil && u.replaces.running > 0: // the original's node has returned
+		r.slots[u.slot] = u.replaces
 	case last.interrupted:
 		return // it waits again
 	}

@@ -59,7 +59,7 @@ func (w *workload) addReplacements(node uint64) {
 	w.replaceable[node] = slices.DeleteFunc(w.replaceable[node], func(a *allocation) bool { return a.end != never || a.unit == nil })
 	for _, a := range w.replaceable[node] {
 		if u, r := a.unit, a.unit.run; r.slots[u.slot] == u && u.index < wanted(r.spec, r.spec.GroupNamed(u.group)) {
-			w.addUnit(r, u.slot, w.now).restarts = true
+			w.addUnit(r, u.slot, w.now).replaces = u
 		}
 	}
 }

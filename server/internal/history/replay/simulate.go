@@ -96,7 +96,7 @@ func (s *scenario) config() simulator.Config {
 		}
 		j := jobs.Add(b.run.view, spec, group, nodes[b.node])
 		j.User, j.Submit, j.Instances, j.Checkpoints = b.run.user, time.Unix(0, b.submit), b.instances, group.GetCheckpoint() != nil
-		j.Restarts, j.LostAfter = len(b.units) > 0 && b.units[0].restarts && b.submit > s.since, s.patienceOf(b, j.LostAfter)
+		j.Restarts, j.LostAfter = len(b.units) > 0 && b.units[0].replaces != nil && b.submit > s.since, s.patienceOf(b, j.LostAfter)
 		j.After = slices.DeleteFunc(slices.Clone(b.after), func(i int) bool { return len(s.batches[i].units) == 0 })
 		j.Count, j.Backlog, j.MaxParallel = b.maxParallel(), len(b.units)-b.maxParallel(), int(group.GetMaxParallel())
 	}

@@ -80,8 +80,8 @@ type unit struct {
 	// submit is when it arrived. queued is set unless that is only known to be no later than its first start.
 	submit int64
 	queued bool
-	// restarts is set if it replaces a service's instance on a node that is down.
-	restarts bool
+	// replaces is the instance of a service, on a node that is down, that it replaces, or nil.
+	replaces *unit
 	// end is when it finished, or was stopped or cancelled.
 	end      int64
 	finished bool
