@@ -122,7 +122,9 @@ func (t *totals) useOf(view *state.View, name string) (sum scheduler.Use, unplac
 	job, r := view.Job(t.namespace, name), view.Resource(vmkind.VM.Ref(t.namespace, name))
 	var held scheduler.Use
 	for row := range view.AllocRowsByJob(t.namespace, name) {
-		if job != nil && !row.Terminal() && view.Node(row.NodeID()) != nil { // a lost one must not count beside its replacement
+		// An instance on a failed node must not count beside its replacement. A VM has none until it is lost.
+		replaced := row.Terminal() || row.Status() == berthv1.Alloc_unknown && !job.OwnedByVM()
+		if job != nil && !replaced && view.Node(row.NodeID()) != nil {
 			held.Add(scheduler.UseOf(row.Assignment()))
 		}
 	}

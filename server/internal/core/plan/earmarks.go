@@ -51,8 +51,8 @@ func (l *Loop) releaseEarmark(e *earmark) {
 	} else {
 		l.fleet.ChangeAlloc(e.next, nil)
 		l.markNodeFreed(e.next.GetNodeId())
-		l.markQuotaFreed(e.next.GetNamespace())
 	}
+	l.markQuotaFreed(e.next.GetNamespace())
 	l.deleteEarmark(e)
 }
 

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"maps"
@@ -280,9 +281,13 @@ func (h quotaHold) explanation(waiting *berthv1.Job, ledger *scheduler.Ledger, n
 // one. Replacements are exempt, because their predecessors release the quota that they use. Asks
 // that can never fit are also exempt, so that their placement fails with the real cause.
 func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
-	h := l.quotaHoldIn(j.key.namespace)
-	if h.job == nil || h.job == j || sets[0].replaces || sets[0].asks[0].Incoming || j.work.earmarked || j.earmarkOf(&sets[0].asks[0]) != nil {
+	if sets[0].replaces || sets[0].asks[0].Incoming || j.work.earmarked || j.earmarkOf(&sets[0].asks[0]) != nil {
 		return quotaHold{}, false
+	}
+	restarts, blocks := l.quotaForRestarts(j, sets)
+	h := l.quotaHoldIn(j.key.namespace)
+	if blocks || h.job == nil || h.job == j {
+		return restarts, blocks
 	}
 	asks, need := minimalAsks(sets)
 	rank := l.rank(j, nil)
@@ -292,11 +297,11 @@ func (l *Loop) heldQuota(j *job, sets []*askSet) (quotaHold, bool) {
 		l.undo(asks, placements)
 		h.IsHead = l.head != nil && l.head.job == h.job
 	}
-	blocks := h.Blocks(l.fleet.Quotas(), rank, &need) && l.fleet.CanEverFit(asks)
-	if blocks {
+	if h.Blocks(l.fleet.Quotas(), rank, &need) && l.fleet.CanEverFit(asks) {
 		l.noteQuotaHeld(h.job)
+		return h, true
 	}
-	return h, blocks
+	return cmp.Or(restarts, h), false
 }
 
 // quotaRefuses reports whether need exceeds a namespace's quota, and preemption cannot help.

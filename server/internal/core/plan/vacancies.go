@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/berthd/berth/internal/workload/queuepolicy"
 	"github.com/berthd/berth/internal/workload/simulator"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -43,6 +44,29 @@ func (l *Loop) fillVacancy(v *vacancy, now time.Time) bool {
 		l.retry(l.jobs[jobOfAlloc(e.next)], now)
 	}
 	return true
+}
+
+// quotaForRestarts returns the hold for a namespace's lost instances that wait for vacancies, which the ledger does not count
+// yet, and whether it blocks a job's asks. The hold is zero if there are none, or if the job has a higher priority.
+func (l *Loop) quotaForRestarts(j *job, sets []*askSet) (h quotaHold, blocks bool) {
+	var held scheduler.Use
+	for _, p := range l.occupancy.plans {
+		for _, v := range p.vacancies {
+			for _, e := range v.earmarks {
+				if owner := l.jobs[jobOfAlloc(e.next)]; e.lost && e.next.GetNamespace() == j.key.namespace && owner.priority >= j.priority {
+					held.Add(scheduler.UseOf(e.next.GetAssignment()))
+					h.job = owner
+				}
+			}
+		}
+	}
+	if h.job == nil {
+		return h, false
+	}
+	_, need := minimalAsks(sets)
+	h.QuotaHold = &queuepolicy.QuotaHold{Job: queuepolicy.Job{Priority: h.job.priority}, IsHead: true} // so that each instance is checked
+	held.Add(need)
+	return h, l.fleet.Quotas().OverUse(j.key.namespace, &held) != ""
 }
 
 // preemptAsPlanned handles asks whose earmarks wait for vacancies, and evicts the planned victims if evict is set.
