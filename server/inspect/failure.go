@@ -10,5 +10,5 @@ import (
 
 // PredictFailure returns what would happen to the work of nodes that failed at the same time.
 func PredictFailure(ctx context.Context, view *View, now time.Time, nodeIDs ...string) (*simulator.Outcome, error) {
-	return plan.NewCheck(view, now).Fail(ctx, nodeIDs...)
+	return plan.NewCheck(view, now).Recover(true).Fail(ctx, nodeIDs...)
 }

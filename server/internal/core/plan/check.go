@@ -26,17 +26,14 @@ type Check struct {
 	added int
 }
 
-// NewCheck returns a Check, in which the work of nodes that have just failed has restarted. Its cost grows with the
-// number of nodes and allocations.
+// NewCheck returns a Check. Its cost grows with the number of nodes and allocations.
 func NewCheck(view *state.View, now time.Time) *Check {
 	nodes := make(map[string]*berthv1.Node, view.NodeCount())
 	for n := range view.Nodes("") {
 		nodes[n.GetId()] = n
 	}
 	rules := newCheckRules(newRestarter(newOverlay(view, nodes), fleetOf(view, now), now), newOccupancy(func() *state.View { return view }))
-	cluster := simulator.NewCluster(rules.fleet, nodes, rules, now)
-	cluster.Recover()
-	return &Check{rules: rules, cluster: cluster}
+	return &Check{rules: rules, cluster: simulator.NewCluster(rules.fleet, nodes, rules, now)}
 }
 
 // Measure makes the Check consider what overcommitted VMs use, and what their nodes can spare. It returns c, and must precede
@@ -45,6 +42,16 @@ func (c *Check) Measure(measured *telemetry.Store) *Check {
 	if now := time.Now(); measured != nil {
 		c.cluster.Measure(func(nodeID string) *berthv1.NodeMemory { return measured.Memory(nodeID, now) })
 	}
+	return c
+}
+
+// Recover restarts the work of nodes that have just failed, as the servers are about to. It returns c, and must precede all
+// calls but Measure. Without preempt, work that needs victims still waits, so that Hypothesis.Waiting shows its need.
+func (c *Check) Recover(preempt bool) *Check {
+	preempts := c.rules.preempts
+	c.rules.preempts = func(spec *berthv1.Job) bool { return preempt && preempts(spec) }
+	c.cluster.Recover()
+	c.rules.preempts = preempts
 	return c
 }
 

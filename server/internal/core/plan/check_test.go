@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func (c *cluster) newCheck() *Check { return NewCheck(c.store.View(), time.Now()) }
+func (c *cluster) newCheck() *Check { return NewCheck(c.store.View(), time.Now()).Recover(true) }
 
 // summarize lists the restarts and casualties, sorted. A casualty that is not expected back is in brackets.
 func summarize(o *simulator.Outcome, err error) string {
@@ -118,6 +118,19 @@ func TestFullQuotaFailsOver(t *testing.T) {
 		c.setNode("n1", berthv1.Node_down)
 		c.settle(outageWait + 5*time.Second)
 		if c.runningOn("n2", "web")+c.runningOn("n2", "db")+c.runningOn("n2", "batch") != 3 || c.runningOn("n2", "queued") != 0 || c.refused > 0 {
+			t.Errorf("the failure had another result:\n%s", describeAll(c.store.View().Allocs("")))
+		}
+	})
+}
+
+func TestQueueLeavesTheQuotaOfARestartThatPreempts(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.quota("team", &berthv1.Quota{CpuMilli: 3000})
+		c.startOn("n1", newJob("db", 1, 3000, in("team"), priority(80), stateful("", stopAfter(time.Second))))
+		c.startOn("n2", newJob("low", 1, 3000, priority(20), onNode("n2")), newJob("queued", 2, 500, in("team"), priority(80), asBatch))
+		c.setNode("n1", berthv1.Node_down)
+		c.settle(outageWait + 5*time.Second)
+		if c.runningOn("n2", "db") != 1 || c.runningOn("n2", "queued") != 0 {
 			t.Errorf("the failure had another result:\n%s", describeAll(c.store.View().Allocs("")))
 		}
 	})

@@ -39,7 +39,7 @@ type DrainSurvey struct {
 
 // NewDrainSurvey returns a DrainSurvey.
 func NewDrainSurvey(view *state.View, now time.Time) *DrainSurvey {
-	return &DrainSurvey{view: view, now: now, check: sync.OnceValue(func() *Check { return NewCheck(view, now) })}
+	return &DrainSurvey{view: view, now: now, check: sync.OnceValue(func() *Check { return NewCheck(view, now).Recover(false) })}
 }
 
 // Remaining returns the allocations of a node that are not stopping, except those of system jobs. If the node is not

@@ -77,7 +77,7 @@ func (s *Service) Simulate(ctx context.Context, view *state.View) *Simulation {
 
 func (s *Service) simulate(view *state.View, now time.Time, raft *berthv1.GetRaftResponse) *Simulation {
 	sim := NewSimulation(view, now, raft, s.Sources)
-	sim.measured = s.h.Telemetry
+	sim.measured, sim.leads = s.h.Telemetry, true
 	return sim
 }
 

@@ -33,6 +33,8 @@ type Simulation struct {
 	owners []string
 	// measured has the real use of overcommitted memory. It is nil outside the leader.
 	measured *telemetry.Store
+	// leads is set in the leader. A preview elsewhere lists all victims, so it preempts nothing beforehand.
+	leads bool
 	// stopped has the IDs of the nodes and servers that do not run.
 	stopped func() map[string]bool
 }
@@ -40,7 +42,7 @@ type Simulation struct {
 // NewSimulation returns a simulation of a state. raft is nil if the servers are unknown.
 func NewSimulation(view *state.View, now time.Time, raft *berthv1.GetRaftResponse, sources []feature.LossSource) *Simulation {
 	s := &Simulation{view: view}
-	s.placement = sync.OnceValue(func() *plan.Check { return plan.NewCheck(view, now).Measure(s.measured) })
+	s.placement = sync.OnceValue(func() *plan.Check { return plan.NewCheck(view, now).Measure(s.measured).Recover(s.leads) })
 	s.servers = sync.OnceValue(func() *servers { return locateServers(view, raft) })
 	s.sources = sync.OnceValue(func() (prepared []func(*feature.Loss)) {
 		for _, source := range sources {

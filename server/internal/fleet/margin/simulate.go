@@ -92,7 +92,7 @@ func judge(ctx context.Context, view *state.View, base plan.Hypothesis, c change
 	if err := ctx.Err(); err != nil { // the request has ended while it waited
 		return nil, err
 	}
-	check, added := plan.NewCheck(view, time.Now()).Measure(c.guard.Measured), plan.Hypothesis{}
+	check, added := plan.NewCheck(view, time.Now()).Measure(c.guard.Measured).Recover(true), plan.Hypothesis{}
 	if _, err := check.Apply(ctx, base); err != nil {
 		return nil, err
 	}

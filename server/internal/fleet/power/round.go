@@ -140,7 +140,7 @@ func (r *round) run(ctx context.Context) (time.Duration, error) {
 // adjust starts the hosts that the pool needs. If it needs none, adjust gives up one.
 func (r *round) adjust(ctx context.Context) error {
 	var failure error
-	check := sync.OnceValue(func() *plan.Check { return plan.NewCheck(r.view, r.now).Measure(r.Telemetry) })
+	check := sync.OnceValue(func() *plan.Check { return plan.NewCheck(r.view, r.now).Measure(r.Telemetry).Recover(false) })
 	p := planner{coming: r.coming(), simulate: func(s scenario) (f forecast) {
 		if failure == nil {
 			f, failure = simulate(ctx, check(), r.view, s)
