@@ -176,34 +176,47 @@ func meanWait(o *berthv1.ReplayOutcome) float64 {
 	return o.GetTotal().GetMeanWait().AsDuration().Seconds()
 }
 
-// comparison sums up the mean waits of replays and of what they should reproduce.
+// Agents' reports of the same instant reach the scheduler in a random order, and an overloaded queue amplifies each
+// difference. A single run is thus a noisy sample, and has the limit runError. The goal applies to all runs together.
+const runError, totalError = 0.25, 0.05
+
+// comparison collects the mean waits of replays and of what they should reproduce.
 type comparison struct {
-	name string
-	// limit applies to every seed.
-	limit       float64
+	name        string
 	got, actual float64
+	errors      []float64
 }
 
 func (c *comparison) add(t *testing.T, got, actual *berthv1.ReplayOutcome) {
 	t.Helper()
-	c.got, c.actual = c.got+meanWait(got), c.actual+meanWait(actual)
 	off, gpus := meanWait(got)/meanWait(actual)-1, got.GetTotal().GetGpuUtilization()-actual.GetTotal().GetGpuUtilization()
-	t.Logf("%s: mean wait %.1f s for %.1f s (%+.1f%%), use of GPUs %+.1f points", c.name, meanWait(got), meanWait(actual), 100*off, 100*gpus)
-	if math.Abs(off) > c.limit || math.Abs(gpus) > 0.05 {
+	c.got, c.actual, c.errors = c.got+meanWait(got), c.actual+meanWait(actual), append(c.errors, math.Abs(off))
+	if math.Abs(off) > runError || math.Abs(gpus) > 0.05 {
 		t.Errorf("%s: got %v, want %v", c.name, got.GetTotal(), actual.GetTotal())
 	}
+}
+
+// summarize logs the errors, and returns that of the total.
+func (c *comparison) summarize(t *testing.T) float64 {
+	t.Helper()
+	slices.Sort(c.errors)
+	n, off := len(c.errors), c.got/c.actual-1
+	t.Logf("%s: %+.1f%% over %d runs; single runs: median %.1f%%, largest %.1f%%", c.name, 100*off, n, 100*c.errors[n/2], 100*c.errors[n-1])
+	return off
 }
 
 func TestReplayMatchesTheCluster(t *testing.T) {
 	suite.Full(t)
 	var (
-		unchanged     = &comparison{name: "unchanged", limit: 0.05}
-		secondHalf    = &comparison{name: "from the middle", limit: 0.10}
-		olderRecorded = &comparison{name: "as it was, from older records", limit: 0.03}
-		older         = &comparison{name: "unchanged, from older records", limit: 0.15}
-		larger        = &comparison{name: "with another node", limit: 0.10}
+		unchanged     = &comparison{name: "unchanged"}
+		secondHalf    = &comparison{name: "from the middle"}
+		olderRecorded = &comparison{name: "as it was, from older records"}
+		older         = &comparison{name: "unchanged, from older records"}
+		larger        = &comparison{name: "with another node"}
+		// repeated shows the noise of the cluster itself.
+		repeated = &comparison{name: "a second real run"}
 	)
-	for seed := range suite.Size[uint64](4, 8) {
+	for seed := range suite.Size[uint64](1, 20) {
 		var predicted *berthv1.HistoryReplay
 		synctest.Test(t, func(t *testing.T) {
 			l := runBusy(t, seed, 0)
@@ -226,11 +239,18 @@ func TestReplayMatchesTheCluster(t *testing.T) {
 			defer l.close()
 			larger.add(t, predicted.GetChanged(), l.replay(0, 0).GetRecorded())
 		})
+		if seed < 8 {
+			synctest.Test(t, func(t *testing.T) {
+				l := runBusy(t, seed, 0)
+				defer l.close()
+				repeated.add(t, l.replay(0, 0).GetRecorded(), predicted.GetRecorded())
+			})
+		}
 	}
+	repeated.summarize(t)
 	for _, c := range []*comparison{unchanged, secondHalf, olderRecorded, older, larger} {
-		off := c.got/c.actual - 1
-		if t.Logf("all seeds, %s: %+.1f%%", c.name, 100*off); math.Abs(off) > c.limit {
-			t.Errorf("%s: the mean wait is off by more than %.0f%%", c.name, 100*c.limit)
+		if off := c.summarize(t); math.Abs(off) > totalError && !suite.Quick() {
+			t.Errorf("%s: the mean wait is off by more than %.0f%%", c.name, 100*totalError)
 		}
 	}
 }
