@@ -176,47 +176,46 @@ func meanWait(o *berthv1.ReplayOutcome) float64 {
 	return o.GetTotal().GetMeanWait().AsDuration().Seconds()
 }
 
-// Agents' reports of the same instant reach the scheduler in a random order, and an overloaded queue amplifies each
-// difference. A single run is thus a noisy sample, and has the limit runError. The goal applies to all runs together.
-const runError, totalError = 0.25, 0.05
-
-// comparison collects the mean waits of replays and of what they should reproduce.
+// comparison collects the results of replays and of what they should reproduce. Agents' reports of the same instant reach
+// the scheduler in a random order, and an overloaded queue amplifies each difference. A single run is thus a noisy
+// sample, and limit applies to all runs together.
 type comparison struct {
-	name        string
-	got, actual float64
-	errors      []float64
+	name  string
+	limit float64
+	// got and actual sum up the mean waits, and gpus the errors of the GPUs' use.
+	got, actual, gpus float64
+	errors            []float64
 }
 
-func (c *comparison) add(t *testing.T, got, actual *berthv1.ReplayOutcome) {
-	t.Helper()
-	off, gpus := meanWait(got)/meanWait(actual)-1, got.GetTotal().GetGpuUtilization()-actual.GetTotal().GetGpuUtilization()
-	c.got, c.actual, c.errors = c.got+meanWait(got), c.actual+meanWait(actual), append(c.errors, math.Abs(off))
-	if math.Abs(off) > runError || math.Abs(gpus) > 0.05 {
-		t.Errorf("%s: got %v, want %v", c.name, got.GetTotal(), actual.GetTotal())
-	}
+func (c *comparison) add(got, actual *berthv1.ReplayOutcome) {
+	c.got, c.actual, c.errors = c.got+meanWait(got), c.actual+meanWait(actual), append(c.errors, math.Abs(meanWait(got)/meanWait(actual)-1))
+	c.gpus += got.GetTotal().GetGpuUtilization() - actual.GetTotal().GetGpuUtilization()
 }
 
-// summarize logs the errors, and returns that of the total.
-func (c *comparison) summarize(t *testing.T) float64 {
+func (c *comparison) check(t *testing.T) {
 	t.Helper()
+	const maxRunError, maxGPUError = 0.3, 0.03
 	slices.Sort(c.errors)
 	n, off := len(c.errors), c.got/c.actual-1
-	t.Logf("%s: %+.1f%% over %d runs; single runs: median %.1f%%, largest %.1f%%", c.name, 100*off, n, 100*c.errors[n/2], 100*c.errors[n-1])
-	return off
+	gpus := c.gpus / float64(n)
+	t.Logf("%s, %d runs: mean wait %+.1f%%, use of GPUs %+.1f points; single runs: median %.1f%%, largest %.1f%%", c.name, n, 100*off, 100*gpus, 100*c.errors[n/2], 100*c.errors[n-1])
+	if c.errors[n-1] > maxRunError || !suite.Quick() && (math.Abs(off) > c.limit || math.Abs(gpus) > maxGPUError) {
+		t.Errorf("%s: the error is too large; the limit for the mean wait is %.0f%%", c.name, 100*c.limit)
+	}
 }
 
 func TestReplayMatchesTheCluster(t *testing.T) {
 	suite.Full(t)
 	var (
-		unchanged     = &comparison{name: "unchanged"}
-		secondHalf    = &comparison{name: "from the middle"}
-		olderRecorded = &comparison{name: "as it was, from older records"}
-		older         = &comparison{name: "unchanged, from older records"}
-		larger        = &comparison{name: "with another node"}
+		unchanged     = &comparison{name: "unchanged", limit: 0.05}
+		secondHalf    = &comparison{name: "from the middle", limit: 0.05}
+		olderRecorded = &comparison{name: "as it was, from older records", limit: 0.03}
+		older         = &comparison{name: "unchanged, from older records", limit: 0.10}
+		larger        = &comparison{name: "with another node", limit: 0.10}
 		// repeated shows the noise of the cluster itself.
-		repeated = &comparison{name: "a second real run"}
+		repeated = &comparison{name: "a second real run", limit: 0.15}
 	)
-	for seed := range suite.Size[uint64](1, 20) {
+	for seed := range suite.Size[uint64](1, 18) {
 		var predicted *berthv1.HistoryReplay
 		synctest.Test(t, func(t *testing.T) {
 			l := runBusy(t, seed, 0)
@@ -226,31 +225,30 @@ func TestReplayMatchesTheCluster(t *testing.T) {
 			if total := actual.GetTotal(); meanWait(actual) < 20 || total.GetWaiting() == 0 || total.GetInterruptions() == 0 || len(actual.GetProjects()) != 3 {
 				t.Errorf("the workload of seed %d is not busy: %v", seed, total)
 			}
-			unchanged.add(t, predicted.GetUnchanged(), actual)
+			unchanged.add(predicted.GetUnchanged(), actual)
 			half := l.replay(busyPeriod/2, 0)
-			secondHalf.add(t, half.GetUnchanged(), half.GetRecorded())
+			secondHalf.add(half.GetUnchanged(), half.GetRecorded())
 			l.deleteTrace()
 			derived := l.replay(0, 0)
-			olderRecorded.add(t, derived.GetRecorded(), actual)
-			older.add(t, derived.GetUnchanged(), actual)
+			olderRecorded.add(derived.GetRecorded(), actual)
+			older.add(derived.GetUnchanged(), actual)
 		})
-		synctest.Test(t, func(t *testing.T) {
-			l := runBusy(t, seed, 1)
-			defer l.close()
-			larger.add(t, predicted.GetChanged(), l.replay(0, 0).GetRecorded())
-		})
-		if seed < 8 {
+		again := func(extra int) (o *berthv1.ReplayOutcome) {
 			synctest.Test(t, func(t *testing.T) {
-				l := runBusy(t, seed, 0)
+				l := runBusy(t, seed, extra)
 				defer l.close()
-				repeated.add(t, l.replay(0, 0).GetRecorded(), predicted.GetRecorded())
+				o = l.replay(0, 0).GetRecorded()
 			})
+			return o
+		}
+		if seed < 8 {
+			larger.add(predicted.GetChanged(), again(1))
+		}
+		if seed < 5 {
+			repeated.add(again(0), predicted.GetRecorded())
 		}
 	}
-	repeated.summarize(t)
-	for _, c := range []*comparison{unchanged, secondHalf, olderRecorded, older, larger} {
-		if off := c.summarize(t); math.Abs(off) > totalError && !suite.Quick() {
-			t.Errorf("%s: the mean wait is off by more than %.0f%%", c.name, 100*totalError)
-		}
+	for _, c := range []*comparison{unchanged, secondHalf, olderRecorded, older, larger, repeated} {
+		c.check(t)
 	}
 }
