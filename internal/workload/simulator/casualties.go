@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 )
 
 // maxExplained limits the explanations in one Outcome.
@@ -37,11 +40,11 @@ func (r *recovery) giveUp(q *Request) {
 	if len(q.rest()) == 0 {
 		return
 	}
-	cause, detail := NoCapacity, "no other node has enough free capacity"
-	switch asks := q.asks(false); {
+	cause, detail, asks := NoCapacity, "no other node has enough free capacity", q.asks(false)
+	switch {
 	case q.failure.OverQuota:
 		cause, detail = OverQuota, "the project's quota is used up"
-	case !r.fleet.Admits(asks[0]) || !r.fleet.CanEverFit(asks):
+	case !r.matches(asks):
 		cause, detail = NoMatch, "no other node meets its requirements"
 	}
 	if obstacle := mainObstacle(q.failure.Explanation); obstacle != "" {
@@ -53,12 +56,46 @@ func (r *recovery) giveUp(q *Request) {
 	for _, i := range q.rest() {
 		c := Casualty{
 			Alloc: cmp.Or(r.origin(i.Previous), i.Next), Cause: cause, Expected: q.Expected, Detail: detail,
-			Explanation: q.failure.Explanation, PreemptedBy: r.preemptors[i.Previous.GetId()], Priority: q.Priority,
+			Explanation: q.failure.Explanation, PreemptedBy: r.preemptors[i.Previous.GetId()], Priority: q.Priority, asks: asks,
 		}
 		if c.PreemptedBy != "" {
 			c.Cause, c.Detail = Preempted, "work of higher priority preempts it, and "+detail
 		}
 		r.out.Casualties = append(r.out.Casualties, c)
+	}
+}
+
+// matches reports whether asks would fit without the work of other jobs.
+func (c *Cluster) matches(asks []*scheduler.Ask) bool {
+	return c.fleet.Admits(asks[0]) && c.fleet.CanEverFit(asks)
+}
+
+// blameAbsentNodes corrects the cause of the casualties of a failure that nodes which were already drained or down could
+// run. A pool that is down to one host has lost its margin, whereas a job that is pinned to a host never had one.
+func (c *Cluster) blameAbsentNodes(o *Outcome, failed []string) {
+	unmatched := func(x Casualty) bool { return x.Cause == NoMatch && x.Expected }
+	if !slices.ContainsFunc(o.Casualties, unmatched) {
+		return
+	}
+	var absent []*berthv1.Node
+	for _, n := range c.nodes {
+		if out := c.silent(n.GetId()) || n.GetDrain() != nil; out && !n.IsMachine() && !slices.Contains(failed, n.GetId()) {
+			absent = append(absent, n)
+		}
+	}
+	if len(absent) == 0 {
+		return
+	}
+	defer c.Mark()()
+	for _, n := range absent { // the order is irrelevant
+		n = proto.CloneOf(n)
+		n.Status, n.Eligibility, n.Drain = berthv1.Node_ready, berthv1.Node_eligible, nil
+		c.SetNode(n)
+	}
+	for i, x := range o.Casualties {
+		if unmatched(x) && c.matches(x.asks) {
+			o.Casualties[i].Cause, o.Casualties[i].Detail = NoCapacity, "the other nodes that could run it are drained or down"
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 )
 
 // Outcome is the result of a failure, a drain or a submission.
@@ -76,6 +77,9 @@ type Casualty struct {
 	PreemptedBy string
 	// Priority is that of the instance's job.
 	Priority uint32
+
+	// asks is set if a placement was tried.
+	asks []*scheduler.Ask
 }
 
 // Cause is why an instance gets no node.
@@ -83,7 +87,7 @@ type Cause int
 
 // The causes of casualties.
 const (
-	// NoCapacity means that the nodes that could run the instance are too full.
+	// NoCapacity means that the nodes that could run the instance are too full, or are drained or down.
 	NoCapacity Cause = iota + 1
 	// NoMatch means that no node could run the instance, even without the work of other jobs.
 	NoMatch

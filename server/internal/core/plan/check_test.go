@@ -183,9 +183,21 @@ func TestCheckDrains(t *testing.T) {
 		c.startOn("n2")
 		check := c.newCheck()
 		c.wantOutcome("(batch:policy) kept:policy pinned:no_match web>n2")(check.Apply(t.Context(), Hypothesis{Drain: []string{nodeID("n1")}}))
-		c.wantOutcome("web:no_match")(check.Fail(t.Context(), nodeID("n2")))
+		c.wantOutcome("web:no_capacity")(check.Fail(t.Context(), nodeID("n2")))
 		c.wantOutcome("")(check.Apply(t.Context(), Hypothesis{Wake: []string{nodeID("n1")}}))
 		c.wantOutcome("web>n1")(check.Fail(t.Context(), nodeID("n2")))
+	})
+}
+
+func TestDrainingTheLastPeerEndsTheMargin(t *testing.T) {
+	withNodes(t, 0, func(c *cluster) {
+		c.startOn("n1", newJob("web", 1, 1000), newJob("pinned", 1, 1000, onNode("n1")))
+		c.startOn("n2")
+		r, err := c.newCheck().Worsens(t.Context(), Hypothesis{Drain: []string{nodeID("n2")}}, true)
+		if err != nil || len(r.Hosts) != 1 {
+			t.Fatalf("Worsens = %+v, %v", r, err)
+		}
+		c.wantOutcome("pinned:no_match web:no_capacity")(r.Hosts[0].Outcome, nil)
 	})
 }
 
