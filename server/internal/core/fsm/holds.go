@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -60,6 +61,10 @@ func (a *applier) settleSleep(n *berthv1.Node) {
 	case off && n.GetStatus() != berthv1.Node_ready:
 		if n.GetStatus() != berthv1.Node_asleep {
 			n.Status, n.StatusTime = berthv1.Node_asleep, a.timestamp
+			// A condition such as CPU pressure has ended with the power, and no agent is left to report that.
+			n.SetConditions(slices.DeleteFunc(slices.Clone(n.GetConditions()), func(c *berthv1.NodeCondition) bool {
+				return !c.GetStopsPlacement() && c.GetType() != berthv1.ConditionBMCAlarm
+			}))
 		}
 		n.StatusReason = ""
 	case !off && n.GetStatus() == berthv1.Node_asleep:
