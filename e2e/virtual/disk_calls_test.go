@@ -289,7 +289,7 @@ func (v *markedVM) renameGroup() {
 		} else {
 			v.replace()
 		}
-		q := &berthv1.RestoreRetainedDiskRequest{DiskId: v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == old }), AllocId: v.runningID()}
+		q := &berthv1.RestoreRetainedDiskRequest{DiskId: v.awaitDisksOf(old), AllocId: v.runningID()}
 		v.whileProtected(func() { v.wantRefused(v.recycle().RestoreRetainedDisk(v.t.Context(), q)) })
 		v.must(v.recycle().RestoreRetainedDisk(v.t.Context(), q))
 		v.disturb()
@@ -323,7 +323,7 @@ func (v *markedVM) removeHost() {
 	v.must(nodes.RemoveNode(v.t.Context(), remove))
 	v.want("", "")
 	h.start()
-	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() }))
+	v.restore(v.awaitDisksOf(a.GetId()))
 }
 
 // lastFrame reads a copy to its end.

@@ -82,7 +82,7 @@ func (v *markedVM) scale() {
 	v.must(jobs.ScaleJob(v.t.Context(), zero))
 	v.disturb()
 	v.collect()
-	v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() })
+	v.awaitDisksOf(a.GetId())
 	v.run()
 }
 
@@ -126,7 +126,7 @@ func (v *markedVM) loseHost() {
 	v.want("", "")
 	v.collect()
 	h.start()
-	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() }))
+	v.restore(v.awaitDisksOf(a.GetId()))
 }
 
 // keepOld has the VM replaced during an outage, and the replacement stopped afterwards.
@@ -151,7 +151,7 @@ func (v *markedVM) purge() {
 	v.stop(true)
 	v.run()
 	v.want("", "")
-	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == a.GetId() }))
+	v.restore(v.awaitDisksOf(a.GetId()))
 }
 
 func (v *markedVM) saveSnapshot() (file []byte) {
@@ -198,6 +198,12 @@ func (v *markedVM) awaitRetained(match func(*berthv1.RetainedDisk) bool) string 
 	var bin []*berthv1.RetainedDisk
 	v.await("a disk in the recycle bin", func() bool { bin = v.bin(); return slices.ContainsFunc(bin, match) })
 	return bin[slices.IndexFunc(bin, match)].GetId()
+}
+
+// awaitDisksOf waits for the entry with all disks of an allocation. A single disk that was replaced earlier may name it too.
+func (v *markedVM) awaitDisksOf(allocID string) string {
+	v.t.Helper()
+	return v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == allocID && d.GetDisk() == "" })
 }
 
 // awaitReplaced waits for the disk that the running allocation replaced when it started. The bin

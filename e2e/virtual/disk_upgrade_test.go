@@ -35,7 +35,7 @@ func (v *markedVM) upgrade() {
 	v.stop(true)
 	v.run()
 	v.want("", "")
-	id = v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetAllocId() == id })
+	id = v.awaitDisksOf(id)
 	v.revertStoredData()
 	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == id }))
 }
