@@ -426,7 +426,7 @@ func TestMaintenanceKeepsTheQuorum(t *testing.T) {
 			return report.GetReady(), text
 		}
 		if ready, text := check(); !ready || !strings.Contains(text, "ok quorum all 3 voters") || strings.Contains(text, "default/free") ||
-			!strings.Contains(text, "default/pinned.g on a2: it fits on no other node") || !strings.Contains(text, "disruption budget allows no instance") {
+			!strings.Contains(text, "default/pinned.g on a2: no other node meets its requirements") || !strings.Contains(text, "disruption budget allows no instance") {
 			t.Errorf("the check of a healthy cluster:\n%s", text)
 		}
 		if _, err := call(m.cluster, stopJob, &berthv1.StopJobRequest{Job: "locked"}); err != nil {

@@ -144,5 +144,5 @@ test("the network's tree skips unknown levels, and counts only available GPUs as
     ["Spine s", 2, ["Switch a", 2]],
     ["Spine unknown", 1],
   ]);
-  expect(totalsOf(nodes)).toEqual({ gpus: 24, free: 12, jobs: 1 });
+  expect(totalsOf(nodes)).toEqual({ gpus: 24, free: 12, jobs: 1, asleep: 0 });
 });
