@@ -2,6 +2,7 @@ package tree
 
 import (
 	"archive/tar"
+	"bufio"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -28,8 +29,13 @@ func Pack(ctx context.Context, dir string, w io.Writer, linked bool) error {
 	return nil
 }
 
-// Unpack extracts the result of Pack into an empty Confined mount, and syncs it. It reads r to its end.
-func Unpack(ctx context.Context, dir string, r io.Reader) error {
+// Unpack extracts the result of Pack into an empty Confined mount, and syncs it. It reads archive to its end.
+func Unpack(ctx context.Context, dir string, archive io.Reader) error {
+	// The sender may take long to open its volume. A process that waited for it would stop the clock of a test in virtual time.
+	r := bufio.NewReader(archive)
+	if _, err := r.Peek(1); err != nil {
+		return fmt.Errorf("cannot read the archive: %w", err)
+	}
 	cmd := tarCommand(ctx, "--extract", "--same-owner", "--same-permissions", "-C", dir)
 	cmd.Stdin = r
 	if err := storage.Wait(ctx, cmd); err != nil {
