@@ -70,31 +70,31 @@ func (c *Cluster) matches(asks []*scheduler.Ask) bool {
 	return c.fleet.Admits(asks[0]) && c.fleet.CanEverFit(asks)
 }
 
-// blameAbsentNodes corrects the cause of the casualties of a failure that nodes which were already drained or down could
-// run. A pool that is down to one host has lost its margin, whereas a job that is pinned to a host never had one.
-func (c *Cluster) blameAbsentNodes(o *Outcome, failed []string) {
+// blameDrains corrects the cause of the casualties of a failure that drained nodes could run. A pool that is drained to
+// one host has lost its margin, whereas a job that is pinned to a host never had one.
+func (c *Cluster) blameDrains(o *Outcome, failed []string) {
 	unmatched := func(x Casualty) bool { return x.Cause == NoMatch && x.Expected }
 	if !slices.ContainsFunc(o.Casualties, unmatched) {
 		return
 	}
-	var absent []*berthv1.Node
+	var drained []*berthv1.Node
 	for _, n := range c.nodes {
-		if out := c.silent(n.GetId()) || n.GetDrain() != nil; out && !n.IsMachine() && !slices.Contains(failed, n.GetId()) {
-			absent = append(absent, n)
+		if n.GetDrain() != nil && !n.IsMachine() && !slices.Contains(failed, n.GetId()) {
+			drained = append(drained, n)
 		}
 	}
-	if len(absent) == 0 {
+	if len(drained) == 0 {
 		return
 	}
 	defer c.Mark()()
-	for _, n := range absent { // the order is irrelevant
+	for _, n := range drained { // the order is irrelevant
 		n = proto.CloneOf(n)
 		n.Status, n.Eligibility, n.Drain = berthv1.Node_ready, berthv1.Node_eligible, nil
 		c.SetNode(n)
 	}
 	for i, x := range o.Casualties {
 		if unmatched(x) && c.matches(x.asks) {
-			o.Casualties[i].Cause, o.Casualties[i].Detail = NoCapacity, "the other nodes that could run it are drained or down"
+			o.Casualties[i].Cause, o.Casualties[i].Detail = NoCapacity, "the other nodes that could run it are drained"
 		}
 	}
 }

@@ -21,7 +21,7 @@ func (c *Cluster) Fail(ctx context.Context, nodeIDs []string) (*Outcome, error) 
 		return nil, err
 	}
 	o.Slowed = slowed
-	c.blameAbsentNodes(o, nodeIDs)
+	c.blameDrains(o, nodeIDs)
 	return o, nil
 }
 

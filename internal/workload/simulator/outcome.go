@@ -87,7 +87,7 @@ type Cause int
 
 // The causes of casualties.
 const (
-	// NoCapacity means that the nodes that could run the instance are too full, or are drained or down.
+	// NoCapacity means that the nodes that could run the instance are too full, or are drained.
 	NoCapacity Cause = iota + 1
 	// NoMatch means that no node could run the instance, even without the work of other jobs.
 	NoMatch
