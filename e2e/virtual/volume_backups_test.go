@@ -2,6 +2,7 @@ package virtual
 
 import (
 	"slices"
+	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -23,6 +24,7 @@ func (m *volumeModel) noteBackup(v *volume, id string) {
 
 func (m *volumeModel) backUp(v *volume) *backup {
 	m.t.Helper()
+	time.Sleep(time.Millisecond) // backups are ordered by their times, and take no virtual time
 	created, err := m.volumes().BackupVolume(m.as(v.owner), v.ref(""))
 	m.must(nil, err)
 	m.noteBackup(v, created.GetId())

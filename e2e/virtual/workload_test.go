@@ -72,12 +72,12 @@ func (k *checker) evictions(name string, view *inspect.View) {
 	}
 }
 
-// quotas checks that the team is within its quota.
+// quotas checks that the team is within its quota. An allocation whose node has been silent may have been replaced meanwhile.
 func (k *checker) quotas(name string, view *inspect.View) {
 	k.c.t.Helper()
 	allocs, milli := uint64(0), uint64(0)
 	for a := range view.AllocRowsByJob(team, "kept") {
-		if !a.HoldsGrant() {
+		if n := view.Node(a.NodeID()); !a.HoldsGrant() || n.Silent() || n.GetStatusTime().AsTime().After(a.Alloc().GetCreateTime().AsTime()) {
 			continue
 		}
 		allocs++
