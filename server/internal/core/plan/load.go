@@ -14,8 +14,7 @@ import (
 
 // load rebuilds the loop's state from a view. Proposals in flight are preserved.
 func (l *Loop) load(view *state.View) {
-	l.view, l.fleet = view, scheduler.NewFleet()
-	l.nodes = map[string]*berthv1.Node{}
+	l.view, l.fleet, l.nodes = view, scheduler.NewFleet(), map[string]*berthv1.Node{}
 	l.outages.reset(l.outages.since())
 	old := l.jobs
 	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
